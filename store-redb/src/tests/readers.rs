@@ -19,6 +19,8 @@ const GROUP: GroupId = GroupId(2);
 const STATE_BYTES: u64 = 3 << 20;
 /// What is written with one seed, about, so that each key is written several times and redb uses its pages again.
 const WRITTEN_BYTES: u64 = 5 * STATE_BYTES;
+/// One seed sees at least so many checkpoints. On a slow disk each takes in more, and more is written.
+const CHECKPOINTS: u64 = 6;
 /// Lost pages can keep redb turning for ever.
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -191,7 +193,10 @@ fn play(seed: u64) {
         }
         // Dropped also when a check fails: the others end, too.
         let _end = End(&done);
-        for number in 1..=WRITTEN_BYTES / (worker.draws.entries * worker.draws.value_bytes) {
+        let batches = WRITTEN_BYTES / (worker.draws.entries * worker.draws.value_bytes);
+        // The ring is small, and only a checkpoint gives its room back: so this ends.
+        for number in (1..).take_while(|&number| number <= batches || store.stats().checkpoints < CHECKPOINTS)
+        {
             worker.write(number);
             for _ in 0..20 {
                 let key = worker.draws.random.below(worker.draws.keys);
@@ -200,7 +205,6 @@ fn play(seed: u64) {
         }
     });
     (0..worker.draws.keys).for_each(|key| worker.check(key));
-    assert!(store.stats().checkpoints > 5, "{:?}", store.stats());
 }
 
 struct End<'a>(&'a AtomicBool);
