@@ -45,17 +45,21 @@ class Cluster:
         self.run("cert", "client", "--dir", directory)
         members = ",".join(f"{i + 1}=127.0.0.1:{7600 + 10 * i}" for i in range(3))
         for i in range(3):
-            self.run("cert", "node", "--dir", directory, "--id", str(i + 1), "--host", "127.0.0.1")
-            port = 7600 + 10 * i
-            self.nodes.append(subprocess.Popen(
-                [binary, "start", "--node-id", str(i + 1), "--data-dir", f"{directory}/data-{i}", "--ranges", ranges,
-                 "--listen-quic", f"127.0.0.1:{port}", "--listen-http", f"127.0.0.1:{port + 1}",
-                 "--listen-resp", f"127.0.0.1:{port + 2}", "--initial-cluster", members,
-                 "--certs-ca", f"{directory}/ca.crt", "--certs-cert", f"{directory}/node-{i + 1}.crt",
-                 "--certs-key", f"{directory}/node-{i + 1}.key"],
-                stdout=open(f"{directory}/node-{i + 1}.log", "w"), stderr=subprocess.STDOUT))
+            self.start("--ranges", ranges, "--initial-cluster", members)
         for i in range(3):
             self.wait_ready(i)
+
+    def start(self, *options):
+        """The next node."""
+        d, i = self.directory, len(self.nodes)
+        self.run("cert", "node", "--dir", d, "--id", str(i + 1), "--host", "127.0.0.1")
+        port = 7600 + 10 * i
+        self.nodes.append(subprocess.Popen(
+            [self.binary, "start", "--node-id", str(i + 1), "--data-dir", f"{d}/data-{i}", *options,
+             "--listen-quic", f"127.0.0.1:{port}", "--listen-http", f"127.0.0.1:{port + 1}",
+             "--listen-resp", f"127.0.0.1:{port + 2}",
+             "--certs-ca", f"{d}/ca.crt", "--certs-cert", f"{d}/node-{i + 1}.crt", "--certs-key", f"{d}/node-{i + 1}.key"],
+            stdout=open(f"{d}/node-{i + 1}.log", "w"), stderr=subprocess.STDOUT))
 
     def run(self, *arguments):
         subprocess.run([self.binary, *arguments], check=True, stdout=subprocess.DEVNULL)
