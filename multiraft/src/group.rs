@@ -148,7 +148,7 @@ impl Group {
         self.waiters.change(replica, now, changes, ticket, answers)
     }
 
-    /// Follows the replica's leadership. `patience`: how long proposals wait for their fate after it was lost.
+    /// Follows the replica's leadership. `patience`: how long proposals wait for their outcome after it was lost.
     pub(crate) fn on_leadership(
         &mut self,
         change: &LeadershipChange,
@@ -209,7 +209,7 @@ impl Group {
         self.waiters.on_installed(snapshot.index, answers);
     }
 
-    /// A replica that knows the group up to `last` was removed, as applied here: see rule R6 of `worker::lives`.
+    /// A replica that knows the group up to `last` was removed, as applied here: see rule R6 of `worker::lifecycle`.
     pub(crate) fn has_removed(&self, asker: ReplicaId, last: EntryId) -> bool {
         let is_member = self.members.applied().nodes.contains_key(&asker);
         let is_of_the_past = last.index <= self.applied.index || last.term < self.applied.term;
@@ -285,7 +285,7 @@ impl Group {
         let all = [
             self.replica.deadline(),
             self.waiters.deadline(),
-            // What `worker::lives` or `worker::splits` has to do for it.
+            // What `worker::lifecycle` or `worker::splits` has to do for it.
             self.members.departed_at().filter(|_| self.waiters.leads),
             self.stateless.map(|heard| heard + STATELESS_PATIENCE),
             self.lonely_at(),

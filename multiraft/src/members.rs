@@ -1,5 +1,5 @@
 //! What a replica knows of its group's members, as applied: who they are, who spoke to it, who left and may not know. What follows
-//! for replicas that begin or end is in `worker::lives`.
+//! for replicas that begin or end is in `worker::lifecycle`.
 
 use crate::limits::{
     DEPARTED_MAX, GONE_ASKS_MAX, GONE_INTERVAL, GONE_INTERVAL_MAX, LONELY_PATIENCE, STRANGERS_MAX,

@@ -229,7 +229,7 @@ impl Waiters {
     ) {
         self.leads = change.is_self;
         if change.is_self {
-            // Nobody need ever propose again: their fate might never show.
+            // Nobody need ever propose again: their outcome might never show.
             self.give_up_from(last.next(), answers);
         }
         self.doubt = if change.is_self || !self.has_proposals() {
@@ -405,7 +405,7 @@ impl Waiters {
         self.granted.iter().any(|granted| granted.index <= applied)
     }
 
-    /// Gives up on proposals whose fate has not shown in time, and on reads that a follower's state is not ready for: one
+    /// Gives up on proposals whose outcome has not shown in time, and on reads that a follower's state is not ready for: one
     /// that was removed from the group never will be.
     pub(crate) fn give_up(&mut self, replica: &Replica, now: Instant, answers: &mut Answers) {
         if self.reads_until().is_some_and(|until| until <= now) {

@@ -64,7 +64,7 @@ pub struct GroupMessage {
 }
 
 /// What one node tells another about the replicas of a group, beside Raft: who is a member, who is gone. The rules that
-/// say when each is sent, and what it may bring about, are in `worker::lives`. All of them may be lost, doubled, late.
+/// say when each is sent, and what it may bring about, are in `worker::lifecycle`. All of them may be lost, doubled, late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// The group.

@@ -76,7 +76,7 @@ pub struct WorkerOptions {
     /// Largest payload of a proposal, where the log takes less than `PAYLOAD_BYTES_MAX`; larger ones are refused as
     /// `TooLarge`.
     pub payload_bytes_max: usize,
-    /// How long proposals wait for their fate after their leader stepped down.
+    /// How long proposals wait for their outcome after their leader stepped down.
     pub patience: Duration,
     #[deprecated(note = "has no effect: frames leave at once")]
     #[expect(missing_docs)]
@@ -173,7 +173,7 @@ pub struct Worker<S, N, M> {
     /// Who waits for a checkpoint.
     wishes: Vec<Wish>,
     /// Replicas at the edges of their lives.
-    lives: Lives,
+    lifecycle: Lifecycle,
     /// Replicas whose removal is applied, and that have not ended yet.
     removed: Vec<GroupId>,
     /// Who of the other nodes is there.
@@ -257,7 +257,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             allowance: Allowance::default(),
             shipping: Shipping::new(snapshots_max),
             wishes: Vec::new(),
-            lives: Lives::default(),
+            lifecycle: Lifecycle::default(),
             removed: Vec::new(),
             lookout: Lookout::default(),
             unreachable: BTreeSet::new(),
@@ -696,12 +696,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             .open(id, descriptor, entry_id_at(&restored, restored.applied));
         match self.machine.is_barred(id) {
             true => self.keep_barred(id, replica),
-            false => self.seat(id, replica, restored, expected),
+            false => self.add_replica(id, replica, restored, expected),
         }
     }
 
     /// Gives a replica its place among the others.
-    fn seat(&mut self, id: GroupId, replica: ReplicaId, restored: Restored, expected: usize) {
+    fn add_replica(&mut self, id: GroupId, replica: ReplicaId, restored: Restored, expected: usize) {
         let applied = entry_id_at(&restored, restored.applied);
         let membership = membership_at(&restored, applied.index);
         let was_member = was_member(&restored, replica);
@@ -1060,7 +1060,7 @@ fn seed_of(seed: u64, group: GroupId, replica: ReplicaId) -> u64 {
 
 mod bars;
 mod checkpoints;
-mod lives;
+mod lifecycle;
 mod lookout;
 mod snapshots;
 mod splits;
@@ -1068,7 +1068,7 @@ mod splits;
 mod tests;
 
 use checkpoints::Wish;
-use lives::Lives;
+use lifecycle::Lifecycle;
 use lookout::Lookout;
 pub(crate) use snapshots::Installing;
 pub(crate) use splits::ChildCampaigns;

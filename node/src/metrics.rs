@@ -28,7 +28,7 @@ pub enum Api {
     Native,
     /// Another node that forwards its clients' requests.
     Peer,
-    /// This node's own duties (expiry stamps).
+    /// What the node asks by itself, such as stamps that expire keys.
     Internal,
 }
 

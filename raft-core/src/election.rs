@@ -179,7 +179,7 @@ impl Replica {
         };
         let own = (self.id, self.now);
         let heard = |id| leader.of_member(id, own, |peer| peer.heard);
-        quorum::agreed(self.memberships.seats(), heard).unwrap_or_default()
+        quorum::agreed(self.memberships.members(), heard).unwrap_or_default()
     }
 
     /// A message of an older term: its sender is told ours, if it might go on unaware. Without this answer a

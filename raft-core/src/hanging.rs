@@ -81,7 +81,7 @@ impl Replica {
         }
         let is_there = |peer: &Peer| self.now - peer.heard < self.options.election_timeout_max;
         let is_there = |id| leader.of_member(id, (self.id, false), is_there);
-        if quorum::agreed(self.memberships.seats(), is_there) != Some(true) {
+        if quorum::agreed(self.memberships.members(), is_there) != Some(true) {
             return false;
         }
         self.broadcast_heartbeat(); // who rests must look for a leader, should the successor not hear of it

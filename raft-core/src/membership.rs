@@ -147,17 +147,16 @@ pub(crate) struct Memberships {
     history: Vec<(Index, Membership)>,
     /// Where the last one stands in the log, and who is in it.
     since: Index,
-    seats: Seats,
+    members: Members,
 }
 
 /// A membership as every message and every write needs it. One line of memory or two, not the nodes of four trees: with
 /// thousands of groups, most of what they touch is in no cache.
 #[derive(Clone, Debug)]
-pub(crate) struct Seats(Box<[Seat]>);
+pub(crate) struct Members(Box<[Member]>);
 
-/// A member.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seat {
+pub(crate) struct Member {
     pub(crate) id: ReplicaId,
     pub(crate) node: NodeId,
     /// A voter of the incoming half, or of the only one.
@@ -166,23 +165,23 @@ pub(crate) struct Seat {
     pub(crate) is_outgoing: bool,
 }
 
-impl Seats {
-    pub(crate) fn of(membership: &Membership) -> Seats {
+impl Members {
+    pub(crate) fn of(membership: &Membership) -> Members {
         let mut voters = membership.voters.union(&membership.outgoing);
         assert!(
             voters.all(|id| membership.nodes.contains_key(id)),
             "a voter without a node would not be counted: {membership}"
         );
-        let seat = |(id, node): (&ReplicaId, &NodeId)| Seat {
+        let member = |(id, node): (&ReplicaId, &NodeId)| Member {
             id: *id,
             node: *node,
             is_incoming: membership.voters.contains(id),
             is_outgoing: membership.outgoing.contains(id),
         };
-        Seats(membership.nodes.iter().map(seat).collect())
+        Members(membership.nodes.iter().map(member).collect())
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Seat> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Member> {
         self.0.iter()
     }
 }
@@ -192,32 +191,32 @@ impl Memberships {
     pub(crate) fn new(base: Index, membership: Membership) -> Memberships {
         Memberships {
             since: base,
-            seats: Seats::of(&membership),
+            members: Members::of(&membership),
             history: vec![(base, membership)],
         }
     }
 
     /// The last membership is another one.
-    fn refresh_seats(&mut self) {
+    fn refresh_members(&mut self) {
         let (since, membership) = self.history.last().expect("the base membership stays");
         self.since = *since;
-        self.seats = Seats::of(membership);
+        self.members = Members::of(membership);
     }
 
     /// Who is in the membership in force.
-    pub(crate) fn seats(&self) -> &Seats {
-        &self.seats
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
     }
 
     /// A member's part in it.
-    pub(crate) fn seat(&self, id: ReplicaId) -> Option<&Seat> {
-        self.seats.iter().find(|seat| seat.id == id)
+    pub(crate) fn member(&self, id: ReplicaId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
     }
 
     /// A voter of either half of it.
     pub(crate) fn is_voter(&self, id: ReplicaId) -> bool {
-        self.seat(id)
-            .is_some_and(|seat| seat.is_incoming || seat.is_outgoing)
+        self.member(id)
+            .is_some_and(|member| member.is_incoming || member.is_outgoing)
     }
 
     /// The membership in force.
@@ -251,14 +250,14 @@ impl Memberships {
 
     fn enter(&mut self, index: Index, membership: Membership) {
         self.history.push((index, membership));
-        self.refresh_seats();
+        self.refresh_members();
     }
 
     /// The log was cut from `first` on.
     pub(crate) fn roll_back(&mut self, first: Index) {
         while self.history.len() > 1 && self.history.last().is_some_and(|(index, _)| *index >= first) {
             self.history.pop();
-            self.refresh_seats();
+            self.refresh_members();
         }
     }
 
@@ -315,7 +314,7 @@ impl Replica {
                     .iter()
                     .any(|peer| peer.id == id && self.is_active(peer))
         };
-        match next.voters == before.voters || quorum::agreed(&Seats::of(&next), is_active) == Some(true) {
+        match next.voters == before.voters || quorum::agreed(&Members::of(&next), is_active) == Some(true) {
             true => Ok(next),
             false => Err(ChangeRefused::QuorumInactive),
         }

@@ -3,7 +3,7 @@
 
 use crate::bugs::{self, Bug};
 use crate::limits::VOTERS_INLINE;
-use crate::membership::{Seat, Seats};
+use crate::membership::{Member, Members};
 use crate::types::{Membership, ReplicaId};
 use std::collections::BTreeSet;
 
@@ -24,22 +24,25 @@ pub(crate) enum Outcome {
 }
 
 /// The greatest value that a majority of every half has reached. None without voters: nothing is ever agreed.
-pub(crate) fn agreed<T: Ord + Copy + Default>(seats: &Seats, value: impl Fn(ReplicaId) -> T) -> Option<T> {
+pub(crate) fn agreed<T: Ord + Copy + Default>(
+    members: &Members,
+    value: impl Fn(ReplicaId) -> T,
+) -> Option<T> {
     if bugs::is_on(Bug::UnionTallied) {
-        return agreed_by(seats, |seat| seat.is_incoming || seat.is_outgoing, &value);
+        return agreed_by(members, |member| member.is_incoming || member.is_outgoing, &value);
     }
-    let counts = |seat: &Seat| seat.is_incoming || bugs::is_on(Bug::LearnersCounted);
-    let incoming = agreed_by(seats, counts, &value)?;
-    let outgoing = agreed_by(seats, |seat| seat.is_outgoing, &value);
+    let counts = |member: &Member| member.is_incoming || bugs::is_on(Bug::LearnersCounted);
+    let incoming = agreed_by(members, counts, &value)?;
+    let outgoing = agreed_by(members, |member| member.is_outgoing, &value);
     Some(outgoing.map_or(incoming, |outgoing| incoming.min(outgoing)))
 }
 
 fn agreed_by<T: Ord + Copy + Default>(
-    seats: &Seats,
-    is_voter: impl Fn(&Seat) -> bool,
+    members: &Members,
+    is_voter: impl Fn(&Member) -> bool,
     value: impl Fn(ReplicaId) -> T,
 ) -> Option<T> {
-    let voters = || seats.iter().filter(|seat| is_voter(seat));
+    let voters = || members.iter().filter(|member| is_voter(member));
     let count = voters().count();
     if count == 0 {
         return None;

@@ -297,7 +297,7 @@ impl Replica {
         };
         let own = (self.id, leader.round);
         let echoed = |id| leader.of_member(id, own, |peer| peer.round);
-        quorum::agreed(self.memberships.seats(), echoed).unwrap_or_default()
+        quorum::agreed(self.memberships.members(), echoed).unwrap_or_default()
     }
 
     /// When we were certainly the leader, and the only one.
@@ -323,7 +323,7 @@ impl Replica {
         // We support nobody else as long as we lead.
         let own = (self.id, Instant(u64::MAX));
         let pledged = |id| leader.of_member(id, own, |peer| peer.pledged);
-        quorum::agreed(self.memberships.seats(), pledged).unwrap_or_default()
+        quorum::agreed(self.memberships.members(), pledged).unwrap_or_default()
     }
 
     fn grant(&mut self, reads: Vec<Waiting>) {

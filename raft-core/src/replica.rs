@@ -618,7 +618,7 @@ impl Replica {
 
     /// Where a member lives, by the membership in force. Quicker than to look it up there.
     pub fn node_of(&self, member: ReplicaId) -> Option<NodeId> {
-        self.memberships.seat(member).map(|seat| seat.node)
+        self.memberships.member(member).map(|found| found.node)
     }
 
     /// The state up to here survives any crash without the log.

@@ -215,7 +215,7 @@ impl Replica {
             return Index(0);
         };
         let matched = |id| leader.of_member(id, (self.id, own), |peer| peer.matched);
-        quorum::agreed(self.memberships.seats(), matched).unwrap_or_default()
+        quorum::agreed(self.memberships.members(), matched).unwrap_or_default()
     }
 
     /// Contacts every peer, in a new round.

@@ -119,7 +119,7 @@ impl Replica {
         let is_there = |id| leader.of_member(id, (self.id, true), rests);
         leader.reads.is_empty()
             && leader.peers.iter().all(|peer| rests(peer) || is_out(peer))
-            && quorum::agreed(self.memberships.seats(), is_there) == Some(true)
+            && quorum::agreed(self.memberships.members(), is_there) == Some(true)
     }
 
     /// The host lost the node of `peer`, or hears it again.

@@ -67,7 +67,7 @@ impl Offline {
 
     /// The lowest replica ids that may still come to live here, of groups of which some may not.
     pub fn tombstones(&self) -> BTreeMap<GroupId, ReplicaId> {
-        lock(&self.engine.index).lives.tombstones.clone()
+        lock(&self.engine.index).lifecycle.tombstones.clone()
     }
 
     /// The value of a key that a group has, as of the last checkpoint.

@@ -435,18 +435,18 @@ impl LogIndex {
         let bound = bound.unwrap_or(self.captured);
         let ahead = self.children_ahead();
         let died = self.take_dying();
-        let lives = &mut self.lives;
-        let buried = std::mem::take(&mut lives.unwritten);
+        let lifecycle = &mut self.lifecycle;
+        let buried = std::mem::take(&mut lifecycle.unwritten);
         let mut plan = Plan {
             rows: Vec::new(),
             tombstones: buried
                 .iter()
-                .map(|group| (*group, lives.tombstones[group]))
+                .map(|group| (*group, lifecycle.tombstones[group]))
                 .collect(),
             gone: Vec::new(),
             died,
             spill: Vec::new(),
-            remove: std::mem::take(&mut lives.gone_cold),
+            remove: std::mem::take(&mut lifecycle.gone_cold),
             cold: Vec::new(),
             bound,
             reflected: self.durable.sequence,
@@ -487,7 +487,7 @@ impl LogIndex {
             match (self.groups.get_mut(group), cold) {
                 (Some(log), cold) => log.cold = *cold,
                 // Removed while the plan was being written.
-                (None, Some((first, last))) => self.lives.gone_cold.push((*group, first.0..last.0 + 1)),
+                (None, Some((first, last))) => self.lifecycle.gone_cold.push((*group, first.0..last.0 + 1)),
                 (None, None) => {}
             }
         }
@@ -505,7 +505,7 @@ impl LogIndex {
         for log in self.groups.values_mut() {
             log.checkpointed = log.applied.index;
         }
-        self.lives.dead.extend_from_slice(&plan.died);
+        self.lifecycle.dead.extend_from_slice(&plan.died);
     }
 }
 

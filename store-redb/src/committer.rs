@@ -8,7 +8,7 @@ use crate::group_log::LogIndex;
 use crate::header::Position;
 use crate::limits::{BLOCK_BYTES, RECORD_BYTES_MAX, RECORD_BYTES_SOFT, SPARE_BUFFERS_MAX};
 use crate::options::CommitSample;
-use crate::record::{Acknowledgement, Change, Fate, OpId, PlacedWrite, Record};
+use crate::record::{Acknowledgement, Change, Event, OpId, PlacedWrite, Record};
 use crate::ring::Place;
 use multiraft::{Completion, GroupWrite, LogBatch};
 use std::collections::VecDeque;
@@ -104,12 +104,12 @@ impl Queue {
         self.records.back_mut().expect("begun above")
     }
 
-    fn put_fate(&mut self, fate: Fate, bytes_max: usize) {
-        let bytes = fate.bytes_bound();
+    fn put_event(&mut self, event: Event, bytes_max: usize) {
+        let bytes = event.bytes_bound();
         let record = self.gathering();
         let fits = record.bytes.len() + bytes <= bytes_max || record.has_no_payload();
         let record = if fits { record } else { self.begin() };
-        record.put_fate(fate);
+        record.put_event(event);
     }
 
     /// A write that does not fit into one record goes on in the next: a prefix of an unacknowledged write that
@@ -146,19 +146,21 @@ impl Queue {
 impl Engine {
     /// Queues a worker's batch. Returns at once.
     pub(crate) fn submit(&self, worker: usize, batch: LogBatch) {
-        let fates = self.fates(worker, &batch);
+        let events = self.events(worker, &batch);
         let bytes_max = self.record_bytes_max();
         let mut queue = lock(&self.queue);
         if self.is_stopping() {
             return;
         }
-        fates.into_iter().for_each(|fate| queue.put_fate(fate, bytes_max));
+        events
+            .into_iter()
+            .for_each(|event| queue.put_event(event, bytes_max));
         batch
             .writes
             .iter()
             .for_each(|write| queue.put_write(write, bytes_max));
         for tombstone in batch.tombstones {
-            queue.put_fate(Fate::Buried(tombstone), bytes_max);
+            queue.put_event(Event::Removed(tombstone), bytes_max);
         }
         queue.submitted[worker] += 1;
         queue.last().acknowledgements.push(Acknowledgement {
@@ -207,16 +209,16 @@ impl Engine {
         let bytes_max = self.record_bytes_max();
         let mut record = Record::default();
         record.start();
-        self.fates(0, batch)
+        self.events(0, batch)
             .into_iter()
-            .for_each(|fate| record.put_fate(fate));
+            .for_each(|event| record.put_event(event));
         for write in &batch.writes {
             if record.put_write(write, 0, bytes_max) != Some(write.entries.len()) {
                 return Err(AmendError::TooLong);
             }
         }
         for tombstone in &batch.tombstones {
-            record.put_fate(Fate::Buried(*tombstone));
+            record.put_event(Event::Removed(*tombstone));
         }
         if record.bytes.len() > bytes_max {
             return Err(AmendError::TooLong);
@@ -295,7 +297,7 @@ impl Engine {
                 sync,
                 batches: record.acknowledgements.len(),
                 entries: record.entries.len(),
-                fates: record.fates(),
+                fates: record.events(),
                 bytes: record.bytes.len(),
             });
         }
@@ -377,12 +379,12 @@ impl LogIndex {
         for change in changes.drain(..) {
             match change {
                 Change::Write(write) => self.take_write(record, write, at),
-                Change::Fate(number, fate) => {
+                Change::Event(number, event) => {
                     let op = OpId {
                         sequence: at.sequence,
                         number,
                     };
-                    told.extend(self.befall(*fate, op));
+                    told.extend(self.take_event(*event, op));
                 }
             }
         }

@@ -10,7 +10,7 @@ use crate::header::{Header, Position, Remembered, Slot as HeaderSlot, seal_heade
 use crate::limits::BLOCK_BYTES;
 use crate::options::{ClusterId, Identity};
 use crate::record::{
-    Born, Fate, HEADER_BYTES, Installed, Op, Record, RecordHeader, parse, seal_record_header,
+    Born, Event, HEADER_BYTES, Installed, Op, Record, RecordHeader, parse, seal_record_header,
 };
 use crate::slot::Slot;
 use crate::span::Places;
@@ -134,10 +134,10 @@ fn entries() -> Vec<Entry> {
 }
 
 /// The payload of a record with these operations.
-fn payload(fates: Vec<Fate>, writes: &[&GroupWrite]) -> Vec<u8> {
+fn payload(events: Vec<Event>, writes: &[&GroupWrite]) -> Vec<u8> {
     let mut record = Record::default();
     record.start();
-    fates.into_iter().for_each(|fate| record.put_fate(fate));
+    events.into_iter().for_each(|event| record.put_event(event));
     for write in writes {
         let taken = record.put_write(write, 0, 1 << 20);
         taken.expect("there is room in an empty record");
@@ -176,17 +176,17 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
         descriptor: Bytes::new(),
     };
     let born = |split| {
-        Fate::Born(Born {
+        Event::Born(Born {
             birth: birth(split),
             places: Arc::clone(&places),
         })
     };
-    let installed = Fate::Installed(Installed {
+    let installed = Event::Installed(Installed {
         install,
         places: Arc::clone(&places),
         worker: 0,
     });
-    let buried = Fate::Buried(Tombstone {
+    let buried = Event::Removed(Tombstone {
         group: GROUP,
         lowest: ReplicaId(2),
     });

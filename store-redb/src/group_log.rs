@@ -3,7 +3,7 @@
 
 use crate::codec::{Malformed, Reader, put_bytes, put_entry_id, put_hard_state, put_membership, put_varint};
 use crate::header::Position;
-use crate::lives::Lives;
+use crate::lifecycle::Lifecycle;
 use crate::record::{Born, Installed, OpId, PlacedEntry};
 use crate::span::Places;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ pub(crate) struct LogIndex {
     /// Counts releases of ring space: what was read before and after the same count was not overwritten meanwhile.
     pub(crate) releases: u64,
     /// Who may be born, who needs whom, and what nobody needs any more.
-    pub(crate) lives: Lives,
+    pub(crate) lifecycle: Lifecycle,
 }
 
 /// The entry that a group was split off by.

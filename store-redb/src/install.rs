@@ -246,7 +246,7 @@ impl Engine {
     fn abandon(&self, staging: StagingId) {
         let slot = lock(&self.stagings).abandon(staging);
         let span = Span::whole();
-        lock(&self.index).lives.dead.push(Piece { span, slot });
+        lock(&self.index).lifecycle.dead.push(Piece { span, slot });
         self.staged.notify_all();
         self.wake_checkpointer();
     }

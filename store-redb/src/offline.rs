@@ -11,7 +11,7 @@ use crate::node_file::io_error;
 use crate::options::Options;
 use crate::order::Order;
 use crate::overlay::Overlay;
-use crate::record::{Fate, HEADER_BYTES, Op, ParsedWrite, RecordHeader, parse};
+use crate::record::{Event, HEADER_BYTES, Op, ParsedWrite, RecordHeader, parse};
 use crate::recover::{check_pages, open_error, recover, whose};
 use crate::slot::Slot;
 use crate::span::Piece;
@@ -354,7 +354,7 @@ impl Offline {
     }
 
     fn dump_tombstones(&self, take: &mut TakeOf<'_>) -> Result<(), Broken> {
-        for (group, lowest) in &lock(&self.engine.index).lives.tombstones {
+        for (group, lowest) in &lock(&self.engine.index).lifecycle.tombstones {
             let cells = vec![
                 ("group", Cell::Number(group.0)),
                 ("lowest_replica", Cell::Number(lowest.0)),
@@ -545,11 +545,11 @@ fn hard_state_cells(hard_state: HardState) -> Cells {
 fn op_cells(op: Op<'_>) -> (GroupId, Cells) {
     let (group, replica, name, what) = match op {
         Op::Write(write) => (write.group, write.replica, "write", write_text(&write)),
-        Op::Fate(Fate::Born(born)) => {
+        Op::Event(Event::Born(born)) => {
             let text = format!("after {}, {:?}", born.birth.base, born.birth.membership);
             (born.birth.group, born.birth.replica, "birth", text)
         }
-        Op::Fate(Fate::Installed(installed)) => {
+        Op::Event(Event::Installed(installed)) => {
             let text = format!("state as of {}", installed.install.snapshot);
             (
                 installed.install.group,
@@ -558,7 +558,7 @@ fn op_cells(op: Op<'_>) -> (GroupId, Cells) {
                 text,
             )
         }
-        Op::Fate(Fate::Buried(tombstone)) => {
+        Op::Event(Event::Removed(tombstone)) => {
             let text = "no lower replica is born".to_string();
             (tombstone.group, tombstone.lowest, "tombstone", text)
         }

@@ -84,19 +84,19 @@ pub(crate) struct Installed {
     pub(crate) worker: usize,
 }
 
-/// What a record does to a group's existence, once durable.
+/// An event in a replica's lifecycle; it counts once its record is durable.
 #[derive(Debug)]
-pub(crate) enum Fate {
+pub(crate) enum Event {
     Born(Born),
     Installed(Installed),
-    Buried(Tombstone),
+    Removed(Tombstone),
 }
 
 /// What a record changes once it is durable, in the order of its ops.
 #[derive(Debug)]
 pub(crate) enum Change {
     /// The op with this number.
-    Fate(u32, Box<Fate>),
+    Event(u32, Box<Event>),
     Write(PlacedWrite),
 }
 
@@ -149,21 +149,23 @@ impl Record {
     }
 
     /// Births, installs and tombstones in it.
-    pub(crate) fn fates(&self) -> usize {
-        let fates = self.changes.iter();
-        fates.filter(|change| matches!(change, Change::Fate(..))).count()
+    pub(crate) fn events(&self) -> usize {
+        let events = self.changes.iter();
+        events
+            .filter(|change| matches!(change, Change::Event(..)))
+            .count()
     }
 
     /// Appends what happens to a group's existence.
-    pub(crate) fn put_fate(&mut self, fate: Fate) {
+    pub(crate) fn put_event(&mut self, event: Event) {
         let out = &mut self.bytes;
-        match &fate {
-            Fate::Born(born) => put_birth(out, born),
-            Fate::Installed(installed) => put_install(out, installed),
-            Fate::Buried(tombstone) => put_tombstone(out, tombstone),
+        match &event {
+            Event::Born(born) => put_birth(out, born),
+            Event::Installed(installed) => put_install(out, installed),
+            Event::Removed(tombstone) => put_tombstone(out, tombstone),
         }
         let number = self.next_op();
-        self.changes.push(Change::Fate(number, Box::new(fate)));
+        self.changes.push(Change::Event(number, Box::new(event)));
     }
 
     fn next_op(&mut self) -> u32 {
@@ -327,20 +329,20 @@ fn put_tombstone(out: &mut Vec<u8>, tombstone: &Tombstone) {
     put_varint(out, tombstone.lowest.0);
 }
 
-impl Fate {
+impl Event {
     /// An upper bound of what it takes in a record.
     pub(crate) fn bytes_bound(&self) -> usize {
         const PER_REPLICA: usize = 64;
         OP_BYTES_MAX
             + match self {
-                Fate::Born(Born { birth, places }) => {
+                Event::Born(Born { birth, places }) => {
                     places.bytes_bound() + birth.membership.nodes.len() * PER_REPLICA + birth.descriptor.len()
                 }
-                Fate::Installed(Installed { install, places, .. }) => {
+                Event::Installed(Installed { install, places, .. }) => {
                     let members = install.membership.nodes.len();
                     places.bytes_bound() + members * PER_REPLICA + install.descriptor.len()
                 }
-                Fate::Buried(_) => 0,
+                Event::Removed(_) => 0,
             }
     }
 }
@@ -416,7 +418,7 @@ fn salted(salt: u64, bytes: &[u8]) -> u32 {
 /// One op of a payload.
 #[derive(Debug)]
 pub(crate) enum Op<'a> {
-    Fate(Fate),
+    Event(Event),
     Write(ParsedWrite<'a>),
 }
 
@@ -437,10 +439,10 @@ pub(crate) fn parse(payload: &[u8]) -> Result<Vec<Op<'_>>, Malformed> {
     let mut ops = Vec::new();
     while !reader.is_empty() {
         ops.push(match reader.byte()? {
-            OP_BIRTH => Op::Fate(Fate::Born(parse_birth(&mut reader)?)),
+            OP_BIRTH => Op::Event(Event::Born(parse_birth(&mut reader)?)),
             OP_WRITE => Op::Write(parse_write(&mut reader)?),
-            OP_INSTALL => Op::Fate(Fate::Installed(parse_install(&mut reader)?)),
-            OP_TOMBSTONE => Op::Fate(Fate::Buried(parse_tombstone(&mut reader)?)),
+            OP_INSTALL => Op::Event(Event::Installed(parse_install(&mut reader)?)),
+            OP_TOMBSTONE => Op::Event(Event::Removed(parse_tombstone(&mut reader)?)),
             _ => return Err(Malformed("an op of an unknown kind")),
         });
     }

@@ -7,13 +7,13 @@ use crate::engine::{Engine, Parts};
 use crate::error::OpenError;
 use crate::group_log::{GroupLog, LogIndex, Placed, Row};
 use crate::header::{FORMAT, Header, Position, Remembered};
+use crate::lifecycle::{Lifecycle, is_known, is_progress};
 use crate::limits::{BLOCK_BYTES, LOOKAHEAD_BYTES, NEED_BYTES_FIXED};
-use crate::lives::{Lives, is_known, is_progress};
 use crate::memory::Memory;
 use crate::node_file::{Found, NodeFile, RedbPart, check_identity, io_error};
 use crate::options::{Identity, Options};
 use crate::order::Order;
-use crate::record::{Born, Fate, HEADER_BYTES, Installed, Op, OpId, ParsedWrite, RecordHeader, parse};
+use crate::record::{Born, Event, HEADER_BYTES, Installed, Op, OpId, ParsedWrite, RecordHeader, parse};
 use crate::ring::Ring;
 use crate::span::Piece;
 use crate::store::worker_of;
@@ -295,7 +295,7 @@ struct Scan<'a> {
     at: Position,
     incarnation: u64,
     groups: BTreeMap<GroupId, FoundGroup>,
-    lives: Lives,
+    lifecycle: Lifecycle,
     /// What the rows in redb map.
     rows: Vec<Piece>,
 }
@@ -325,7 +325,7 @@ impl<'a> Scan<'a> {
             at: tail,
             incarnation: 0,
             groups: BTreeMap::new(),
-            lives: Lives::default(),
+            lifecycle: Lifecycle::default(),
             rows: Vec::new(),
         }
     }
@@ -345,7 +345,7 @@ impl<'a> Scan<'a> {
             self.bury(Tombstone { group, lowest });
             Ok(())
         })?;
-        self.lives.unwritten.clear();
+        self.lifecycle.unwritten.clear();
         Ok(())
     }
 
@@ -478,9 +478,9 @@ impl<'a> Scan<'a> {
                 number: u32::try_from(number).map_err(|_| Malformed("too many ops"))?,
             };
             match op {
-                Op::Fate(Fate::Born(born)) => self.replay_birth(&born, id)?,
-                Op::Fate(Fate::Installed(installed)) => self.replay_install(&installed, id)?,
-                Op::Fate(Fate::Buried(tombstone)) => self.bury(tombstone),
+                Op::Event(Event::Born(born)) => self.replay_birth(&born, id)?,
+                Op::Event(Event::Installed(installed)) => self.replay_install(&installed, id)?,
+                Op::Event(Event::Removed(tombstone)) => self.bury(tombstone),
                 Op::Write(write) => self.replay_write(&write, at, id)?,
             }
         }
@@ -490,7 +490,7 @@ impl<'a> Scan<'a> {
     /// A birth is history once the group has a row, or was born again; and a tombstone may forbid it.
     fn replay_birth(&mut self, born: &Born, id: OpId) -> Result<(), Malformed> {
         let birth = &born.birth;
-        if self.lives.is_forbidden(birth.group, birth.replica) {
+        if self.lifecycle.is_forbidden(birth.group, birth.replica) {
             return Ok(());
         }
         if let Some(known) = self.groups.get_mut(&birth.group)
@@ -507,7 +507,7 @@ impl<'a> Scan<'a> {
         let mut log = GroupLog::born(born, id);
         if let Some(before) = self.groups.remove(&birth.group) {
             log.succeed(&before.log);
-            self.lives.discard(birth.group, &before.log);
+            self.lifecycle.discard(birth.group, &before.log);
         }
         let entries = VecDeque::new();
         self.groups.insert(birth.group, FoundGroup { log, entries });
@@ -539,24 +539,24 @@ impl<'a> Scan<'a> {
             let log = GroupLog::installed(installed, id, &found.log);
             let before = std::mem::replace(&mut found.log, log);
             found.entries.clear();
-            self.lives.discard(group, &before);
+            self.lifecycle.discard(group, &before);
         }
         Ok(())
     }
 
     fn bury(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
-        let is_news = self.lives.bury(tombstone);
+        let is_news = self.lifecycle.bury(tombstone);
         let is_below = |found: &FoundGroup| found.log.replica < lowest;
         if is_news && self.groups.get(&group).is_some_and(is_below) {
             let found = self.groups.remove(&group).expect("just seen");
-            self.lives.discard(group, &found.log);
+            self.lifecycle.discard(group, &found.log);
         }
     }
 
     /// The replica that an op speaks of. `None`: it is gone, the op is history.
     fn live(&mut self, group: GroupId, replica: ReplicaId) -> Result<Option<&mut FoundGroup>, Malformed> {
-        if self.lives.is_forbidden(group, replica) {
+        if self.lifecycle.is_forbidden(group, replica) {
             return Ok(None);
         }
         let found = self
@@ -607,7 +607,7 @@ impl<'a> Scan<'a> {
             durable: self.at,
             captured: self.tail,
             releases: 0,
-            lives: self.lives,
+            lifecycle: self.lifecycle,
         };
         let mut restored = Vec::with_capacity(self.groups.len());
         for (group, mut found) in self.groups {

@@ -83,20 +83,20 @@ impl Engine {
     pub(crate) fn take_chores(&self) -> Chores {
         Chores {
             staged: lock(&self.stagings).take_waiting(),
-            dead: std::mem::take(&mut lock(&self.index).lives.dead),
+            dead: std::mem::take(&mut lock(&self.index).lifecycle.dead),
             slice_rows: self.options.slice_rows,
         }
     }
 
     /// The chores are durable, and reads see them.
     pub(crate) fn finish_chores(&self, chores: Chores) {
-        lock(&self.index).lives.dead.extend(chores.dead);
+        lock(&self.index).lifecycle.dead.extend(chores.dead);
         self.staged(&chores.staged);
     }
 
     /// True when a transaction of the checkpointer's own would have something to do.
     pub(crate) fn has_chores(&self) -> bool {
-        lock(&self.stagings).is_waiting() || !lock(&self.index).lives.dead.is_empty()
+        lock(&self.stagings).is_waiting() || !lock(&self.index).lifecycle.dead.is_empty()
     }
 
     /// The checkpointer looks for work.
@@ -123,13 +123,13 @@ impl LogIndex {
             .values()
             .flat_map(|log| log.places.pieces().iter().cloned())
             .collect();
-        self.lives.dying.extend(Piece::subtract(rows, &live));
+        self.lifecycle.dying.extend(Piece::subtract(rows, &live));
         let data = transaction.open_table(DATA)?;
         let found = all_slots(&data)?;
         for piece in Piece::subtract(&found, live.iter().chain(rows)) {
             let (lower, upper) = (piece.span.lower(piece.slot), piece.span.upper(piece.slot));
             if data.range(lower.as_slice()..upper.as_slice())?.next().is_some() {
-                self.lives.dead.push(piece);
+                self.lifecycle.dead.push(piece);
             }
         }
         Ok(())

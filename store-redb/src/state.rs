@@ -205,13 +205,13 @@ impl WorkerState {
     ) -> SplitOutcome {
         let spans = spans_of(spans);
         let (group, replica) = child;
-        let fate = lock(&self.engine.index).fate_of(group, replica);
+        let outcome = lock(&self.engine.index).outcome_of(group, replica);
         let mut memory = self.engine.memory(self.worker);
-        if fate == SplitOutcome::Born {
+        if outcome == SplitOutcome::Born {
             let places = memory.places(parent).child(&spans, self.engine.new_slot());
             memory.drop_group(group);
             memory.place(group, Arc::new(places));
-        } else if fate == SplitOutcome::Replayed {
+        } else if outcome == SplitOutcome::Replayed {
             // Its keys are where the parent has them now. That is elsewhere than before if they came to the parent by a merge, whose replay
             // gave them new room.
             let before = memory.places(group);
@@ -224,7 +224,7 @@ impl WorkerState {
         }
         drop(memory);
         self.part_with(parent, &spans);
-        fate
+        outcome
     }
 
     /// The parent's entry that splits it is being applied, and no child is born of it on this worker: the parent's keys in

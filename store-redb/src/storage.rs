@@ -54,7 +54,7 @@ impl RaftStorage for WorkerStorage {
     }
 
     fn may_bear(&self, group: GroupId, replica: ReplicaId) -> bool {
-        !lock(&self.engine.index).lives.is_forbidden(group, replica)
+        !lock(&self.engine.index).lifecycle.is_forbidden(group, replica)
     }
 
     fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {

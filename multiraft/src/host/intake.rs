@@ -3,7 +3,7 @@
 
 use super::clock::HostClock;
 use super::homes::Homes;
-use super::running::Bell;
+use super::running::Wakeup;
 use crate::event::{Control, Event};
 use crate::inbox::{Doorbell, Inbox, InboxLimits, InboxSender};
 use crate::neighbours::Neighbours;
@@ -30,7 +30,7 @@ pub struct Intake {
 
 struct Slot {
     sender: InboxSender,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     /// Until the worker takes it.
     inbox: Mutex<Option<Inbox>>,
 }
@@ -41,10 +41,14 @@ impl Intake {
         assert!(workers > 0, "a host has at least one worker");
         let clock = HostClock::new();
         let slots = (0..workers).map(|_| {
-            let bell = Arc::<Bell>::default();
-            let (inbox, sender) = Inbox::new(limits, Arc::clone(&bell) as Arc<dyn Doorbell>);
+            let wakeup = Arc::<Wakeup>::default();
+            let (inbox, sender) = Inbox::new(limits, Arc::clone(&wakeup) as Arc<dyn Doorbell>);
             let inbox = Mutex::new(Some(inbox));
-            Slot { sender, bell, inbox }
+            Slot {
+                sender,
+                wakeup,
+                inbox,
+            }
         });
         Intake {
             slots: slots.collect(),
@@ -210,7 +214,7 @@ impl Intake {
 
     /// Makes the group's worker take a turn, if only to publish.
     pub(super) fn wake(&self, group: GroupId) {
-        self.slots[self.worker_of(group)].bell.ring();
+        self.slots[self.worker_of(group)].wakeup.ring();
     }
 
     pub(super) fn stop(&self) {
@@ -227,8 +231,8 @@ impl Intake {
         inbox.take().expect("an intake serves one host")
     }
 
-    pub(super) fn bell(&self, worker: usize) -> &Arc<Bell> {
-        &self.slots[worker].bell
+    pub(super) fn wakeup(&self, worker: usize) -> &Arc<Wakeup> {
+        &self.slots[worker].wakeup
     }
 
     fn sender(&self, group: GroupId) -> &InboxSender {

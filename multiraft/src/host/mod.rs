@@ -160,7 +160,7 @@ impl Host {
                 worker,
                 inbox: intake.take_inbox(number),
                 sender: intake.way_into(number),
-                bell: Arc::clone(intake.bell(number)),
+                wakeup: Arc::clone(intake.wakeup(number)),
                 clock,
                 homes: Arc::clone(intake.homes()),
                 observer: Arc::clone(observer),

@@ -18,13 +18,13 @@ use tokio::sync::Notify;
 
 /// How a worker that sleeps is woken.
 #[derive(Default)]
-pub(super) struct Bell {
+pub(super) struct Wakeup {
     /// Its own, if it has one.
     thread: OnceLock<Thread>,
     task: Notify,
 }
 
-impl Doorbell for Bell {
+impl Doorbell for Wakeup {
     fn ring(&self) {
         match self.thread.get() {
             Some(thread) => thread.unpark(),
@@ -39,7 +39,7 @@ pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
     pub(super) worker: Worker<S, N, M>,
     pub(super) inbox: Inbox,
     pub(super) sender: InboxSender,
-    pub(super) bell: Arc<Bell>,
+    pub(super) wakeup: Arc<Wakeup>,
     pub(super) clock: HostClock,
     pub(super) homes: Arc<Homes>,
     pub(super) observer: Arc<dyn Observer>,
@@ -51,7 +51,7 @@ pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
 /// What follows a turn.
 enum Next {
     Turn,
-    /// Nothing until the bell rings, or it is so late.
+    /// Nothing until it is woken, or it is so late.
     Wait(Option<Instant>),
     End,
 }
@@ -59,7 +59,7 @@ enum Next {
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
     /// On this thread, until the worker is told to stop. Not within a runtime: a state machine may have one of its own.
     pub(super) fn run_here(mut self) {
-        let first = self.bell.thread.set(thread::current());
+        let first = self.wakeup.thread.set(thread::current());
         first.expect("a worker has one thread");
         loop {
             match self.step() {
@@ -76,11 +76,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         loop {
             match self.step() {
                 Next::Turn => tokio::task::yield_now().await, // the network may run here, too
-                Next::Wait(None) => self.bell.task.notified().await,
+                Next::Wait(None) => self.wakeup.task.notified().await,
                 Next::Wait(Some(due)) => {
-                    let rung = self.bell.task.notified();
+                    let woken = self.wakeup.task.notified();
                     // Either is a reason to look.
-                    let _ = tokio::time::timeout(due - self.clock.now(), rung).await;
+                    let _ = tokio::time::timeout(due - self.clock.now(), woken).await;
                 }
                 Next::End => return,
             }

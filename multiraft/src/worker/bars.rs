@@ -7,7 +7,7 @@
 //!   once, makes that durable together with the position it belongs to. Before that a crash forgets it, and the next
 //!   comparison finds the same again.
 //! * **X3, the way out** is the end of every replica: when it is removed from its group, whoever applied that tells it so, and
-//!   another one with a higher id may take its place (`worker::lives`, R1 and R5).
+//!   another one with a higher id may take its place (`worker::lifecycle`, R1 and R5).
 
 use super::Worker;
 use crate::machine::StateMachine;
@@ -34,7 +34,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.machine.bar(id, barred.applied);
         let row = Some(barred.row(id, self.machine.descriptor(id)));
         let replica = barred.id;
-        self.lives.barred.insert(id, Barred { replica, row });
+        self.lifecycle.barred.insert(id, Barred { replica, row });
         self.turn.gone.push(id);
         self.storage.want_checkpoint();
     }
@@ -42,12 +42,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// A restart found it so.
     pub(super) fn keep_barred(&mut self, id: GroupId, replica: ReplicaId) {
         let row = None;
-        self.lives.barred.insert(id, Barred { replica, row });
+        self.lifecycle.barred.insert(id, Barred { replica, row });
     }
 
     /// This replica is here, and barred.
     pub(super) fn is_barred(&self, group: GroupId, replica: ReplicaId) -> bool {
-        let barred = self.lives.barred.get(&group);
+        let barred = self.lifecycle.barred.get(&group);
         barred.is_some_and(|barred| barred.replica == replica)
     }
 }

@@ -34,7 +34,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// before it was wished for: then another one is due.
     pub(super) fn tell_of_checkpoints(&mut self) {
         for wish in std::mem::take(&mut self.wishes) {
-            match self.fate_of(&wish) {
+            match self.outcome_of(&wish) {
                 Some(outcome) => wish.ticket.answer(outcome),
                 None => self.wishes.push(wish),
             }
@@ -44,7 +44,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    fn fate_of(&self, wish: &Wish) -> Option<Outcome> {
+    fn outcome_of(&self, wish: &Wish) -> Option<Outcome> {
         if self.stopped {
             return Some(Outcome::Refused(Refusal::Stopping));
         }

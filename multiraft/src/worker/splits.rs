@@ -60,7 +60,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 found: found.clone(),
                 removed_below: None,
             };
-            self.lives.held_back.insert(found.group, held_back);
+            self.lifecycle.held_back.insert(found.group, held_back);
         }
         waits
     }
@@ -69,7 +69,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn start_children(&mut self, children: Vec<(GroupId, SplitChild)>) {
         for (parent, child) in children {
             let group = child.group;
-            if let Some(held_back) = self.lives.held_back.remove(&group) {
+            if let Some(held_back) = self.lifecycle.held_back.remove(&group) {
                 self.open_held_back(held_back);
             } else if let Some(birth) = self.birth(parent, child) {
                 self.create(birth);
@@ -124,7 +124,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// The order to remove a group that waits for its parent's replay is kept until then.
     pub(super) fn remove_later(&mut self, group: GroupId, lowest: ReplicaId) -> bool {
-        let held_back = self.lives.held_back.get_mut(&group);
+        let held_back = self.lifecycle.held_back.get_mut(&group);
         held_back
             .map(|held_back| held_back.removed_below = held_back.removed_below.max(Some(lowest)))
             .is_some()

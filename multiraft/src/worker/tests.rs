@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 mod bars;
 mod chaos;
 mod hanging;
-mod lives;
+mod lifecycle;
 mod members;
 mod rest;
 mod snapshots;

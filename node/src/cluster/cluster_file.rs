@@ -693,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_file_that_is_older_than_its_notebook_is_refused() {
+    fn a_node_file_that_is_older_than_its_cluster_file_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let begin = |incarnation, record| {
             let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();

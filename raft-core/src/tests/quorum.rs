@@ -1,7 +1,7 @@
 //! Majorities against their definition: exhaustively for five replicas in every simple and joint membership,
 //! by property for many voters.
 
-use crate::membership::Seats;
+use crate::membership::Members;
 use crate::quorum::{self, Outcome, is_sole_voter, majority, outcome};
 use crate::{Membership, NodeId, ReplicaId};
 use proptest::prelude::*;
@@ -34,7 +34,7 @@ fn home(replica: ReplicaId) -> (ReplicaId, NodeId) {
 }
 
 fn agreed(membership: &Membership, value: impl Fn(ReplicaId) -> u64) -> Option<u64> {
-    quorum::agreed(&Seats::of(membership), value)
+    quorum::agreed(&Members::of(membership), value)
 }
 
 /// The digits of `number` in `base`, one per replica.

@@ -287,7 +287,7 @@ impl Sabotage {
     }
 
     fn hide_tombstones(&self, store: &Store) {
-        let lives = &mut lock(&store.engine.index).lives;
+        let lives = &mut lock(&store.engine.index).lifecycle;
         let aside = &mut lock(&self.aside).tombstones;
         for group in &lives.unwritten {
             let lowest = lives.tombstones.insert(*group, ReplicaId(0));
@@ -297,7 +297,7 @@ impl Sabotage {
 
     /// A checkpoint was written, or there was none.
     pub(super) fn after_checkpoint(&self, store: &Store, is_written: bool) {
-        let lives = &mut lock(&store.engine.index).lives;
+        let lives = &mut lock(&store.engine.index).lifecycle;
         let Aside { tombstones, dying } = std::mem::take(&mut *lock(&self.aside));
         lives.tombstones.extend(tombstones);
         if is_written {
@@ -309,7 +309,7 @@ impl Sabotage {
 /// Everything that some group gives up with the next checkpoint, though another may map it.
 fn given_up(store: &Store) -> Vec<Piece> {
     let index = lock(&store.engine.index);
-    let mut given_up = index.lives.dying.clone();
+    let mut given_up = index.lifecycle.dying.clone();
     for frozen in store.engine.frozen() {
         let split = frozen
             .table

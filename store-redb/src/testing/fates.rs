@@ -407,7 +407,7 @@ impl World {
                 is_shared |= !slots.insert(slot);
             }
         }
-        (is_shared, !index.lives.dead.is_empty())
+        (is_shared, !index.lifecycle.dead.is_empty())
     }
 
     /// Once checkpoints and deletions had their turn, redb holds what groups have, and nothing else.

@@ -1,5 +1,5 @@
 //! What groups are after some ops: their logs, the states that the logs make, who was removed. A step at a time, as the
-//! rules of births, splits, installs and tombstones say (`DESIGN.md`, "Lives"). Knows nothing of files or crashes.
+//! rules of births, splits, installs and tombstones say (`DESIGN.md`, "Lifecycle"). Knows nothing of files or crashes.
 
 use bytes::Bytes;
 use multiraft::{

@@ -431,7 +431,7 @@ impl World {
 
     /// Everything acknowledged is there, nothing half; the state is exactly what its row says.
     fn check_restored(&mut self) {
-        let tombstones = lock(&self.store.engine.index).lives.tombstones.clone();
+        let tombstones = lock(&self.store.engine.index).lifecycle.tombstones.clone();
         self.model.settle(Found {
             groups: &self.found,
             tombstones: &tombstones,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// What became of a flipped bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
+enum Event {
     /// Code 71, told by our checks.
     Noticed,
     /// redb panicked; the binary's hook makes that code 71.
@@ -37,7 +37,7 @@ enum Fate {
     Misnamed,
 }
 
-type Tally = BTreeMap<(String, Fate), u64>;
+type Tally = BTreeMap<(String, Event), u64>;
 
 /// Everything that can be read from a node.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,7 +64,7 @@ fn node() -> Arc<SimDisk> {
     killed
 }
 
-fn read_everything(disk: &SimDisk, known: Option<&Everything>) -> Result<Everything, Fate> {
+fn read_everything(disk: &SimDisk, known: Option<&Everything>) -> Result<Everything, Event> {
     let read = || {
         let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS))?;
         let mut everything = Everything {
@@ -85,7 +85,13 @@ fn read_everything(disk: &SimDisk, known: Option<&Everything>) -> Result<Everyth
         Ok(everything)
     };
     let corrupt = ExitReason::Corrupt;
-    let fate = |is_corrupt| if is_corrupt { Fate::Noticed } else { Fate::Misnamed };
+    let fate = |is_corrupt| {
+        if is_corrupt {
+            Event::Noticed
+        } else {
+            Event::Misnamed
+        }
+    };
     match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(everything)) => Ok(everything),
         Ok(Err(refused)) => {
@@ -94,24 +100,24 @@ fn read_everything(disk: &SimDisk, known: Option<&Everything>) -> Result<Everyth
         }
         Err(payload) => Err(payload
             .downcast_ref::<Ended>()
-            .map_or(Fate::Panicked, |ended| fate(ended.reason == corrupt))),
+            .map_or(Event::Panicked, |ended| fate(ended.reason == corrupt))),
     }
 }
 
-fn fate_of_flip(disk: &SimDisk, offset: u64, expected: &Everything) -> Fate {
+fn fate_of_flip(disk: &SimDisk, offset: u64, expected: &Everything) -> Event {
     let bit = (offset % 8) as u8;
     disk.flip_bit(offset, bit);
     let found = read_everything(disk, Some(expected));
     disk.flip_bit(offset, bit);
     match found {
         Err(fate) => fate,
-        Ok(found) if found == *expected => Fate::Harmless,
-        Ok(found) if found.logs != expected.logs => Fate::Forgotten,
+        Ok(found) if found == *expected => Event::Harmless,
+        Ok(found) if found.logs != expected.logs => Event::Forgotten,
         Ok(found) if !is_part(&found.gets, &expected.gets) || !is_part(&found.scans, &expected.scans) => {
-            Fate::Wrong
+            Event::Wrong
         }
-        Ok(found) if found.scans == expected.scans => Fate::Absent,
-        Ok(_) => Fate::Hidden,
+        Ok(found) if found.scans == expected.scans => Event::Absent,
+        Ok(_) => Event::Hidden,
     }
 }
 
@@ -147,7 +153,7 @@ fn tally(disk: &SimDisk, expected: &Everything, flips: impl IntoIterator<Item = 
     tally
 }
 
-fn count(tally: &Tally, what: &str, fate: Fate) -> u64 {
+fn count(tally: &Tally, what: &str, fate: Event) -> u64 {
     let of_kind = tally
         .iter()
         .filter(|((kind, found), _)| kind.starts_with(what) && *found == fate);
@@ -166,12 +172,12 @@ fn a_flip_in_a_header_slot_costs_nothing() {
     });
     let tally = tally(&disk, &expected, named);
     assert_eq!(
-        count(&tally, "header", Fate::Harmless),
+        count(&tally, "header", Event::Harmless),
         2 * 252,
         "the other slot says the same"
     );
     // A larger format number is refused before anything else is believed, as code 73.
-    let formats = count(&tally, "format", Fate::Harmless) + count(&tally, "format", Fate::Misnamed);
+    let formats = count(&tally, "format", Event::Harmless) + count(&tally, "format", Event::Misnamed);
     assert_eq!(formats, 8, "{tally:?}");
 }
 
@@ -237,7 +243,7 @@ fn a_flip_in_a_live_record_ends_the_node() {
         range.step_by(step).map(move |offset| (what.clone(), offset))
     });
     let tally = tally(&disk, &expected, flips);
-    let noticed = count(&tally, "record", Fate::Noticed);
+    let noticed = count(&tally, "record", Event::Noticed);
     assert!(noticed > 200, "{tally:?}");
     assert_eq!(noticed, tally.values().sum::<u64>(), "{tally:?}");
 }
@@ -300,14 +306,14 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
     let step = places.len().div_ceil(if is_thorough() { 3_000 } else { 800 });
     let tally = tally(&disk, &expected, places.into_iter().step_by(step));
     for table in ["identity", "groups", "cold", "data", "chunks"] {
-        assert!(count(&tally, table, Fate::Noticed) > 0, "{table}: {tally:?}");
+        assert!(count(&tally, table, Event::Noticed) > 0, "{table}: {tally:?}");
     }
     for fate in [
-        Fate::Wrong,
-        Fate::Forgotten,
-        Fate::Misnamed,
-        Fate::Hidden,
-        Fate::Absent,
+        Event::Wrong,
+        Event::Forgotten,
+        Event::Misnamed,
+        Event::Hidden,
+        Event::Absent,
     ] {
         assert_eq!(count(&tally, "", fate), 0, "{fate:?}: {tally:?}");
     }
@@ -336,10 +342,10 @@ fn a_flip_in_a_branch_ends_in_a_verdict() {
     let step = bytes.len().div_ceil(if is_thorough() { 6_000 } else { 400 });
     let flips = bytes.iter().step_by(step);
     let tally = tally(&disk, &expected, flips.map(|offset| ("branch".into(), *offset)));
-    for fate in [Fate::Wrong, Fate::Forgotten, Fate::Misnamed] {
+    for fate in [Event::Wrong, Event::Forgotten, Event::Misnamed] {
         assert_eq!(count(&tally, "branch", fate), 0, "{fate:?}: {tally:?}");
     }
-    assert!(count(&tally, "branch", Fate::Noticed) > 4, "{tally:?}");
+    assert!(count(&tally, "branch", Event::Noticed) > 4, "{tally:?}");
 }
 
 #[test]
@@ -350,11 +356,11 @@ fn a_flip_anywhere_in_redb_is_never_read_as_another_value() {
     let blocks = disk.blocks().into_iter().filter(|block| *block < LOG_AT);
     let flips = blocks.flat_map(|block| (block..block + BLOCK_BYTES).step_by(stride));
     let tally = tally(&disk, &expected, flips.map(|offset| ("redb".into(), offset)));
-    for fate in [Fate::Wrong, Fate::Forgotten, Fate::Misnamed] {
+    for fate in [Event::Wrong, Event::Forgotten, Event::Misnamed] {
         assert_eq!(count(&tally, "redb", fate), 0, "{fate:?}: {tally:?}");
     }
-    let noticed = count(&tally, "redb", Fate::Noticed) + count(&tally, "redb", Fate::Panicked);
-    let hidden = count(&tally, "redb", Fate::Hidden) + count(&tally, "redb", Fate::Absent);
+    let noticed = count(&tally, "redb", Event::Noticed) + count(&tally, "redb", Event::Panicked);
+    let hidden = count(&tally, "redb", Event::Hidden) + count(&tally, "redb", Event::Absent);
     assert!(noticed > 50, "{tally:?}");
     assert!(hidden * 50 <= noticed, "see DESIGN.md, Known limits: {tally:?}");
 }

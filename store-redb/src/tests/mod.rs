@@ -8,7 +8,7 @@ mod files;
 mod flips;
 mod format;
 mod hangs;
-mod lives;
+mod lifecycle;
 mod lone;
 mod members;
 mod node;

@@ -8,7 +8,7 @@
 //!
 //! The range's replicas on other nodes that are left get the same membership behind their last committed entry, marked as committed.
 //! They apply it at the next start, see that they are no members any more, and end by the rules of every removal: with a tombstone, and
-//! not before the child of a split has what it needs of them (`worker/lives.rs`, R5 and R7). Where such a replica could still be made, a
+//! not before the child of a split has what it needs of them (`worker/lifecycle.rs`, R5 and R7). Where such a replica could still be made, a
 //! tombstone forbids it at once.
 //!
 //! **Why it is safe.**

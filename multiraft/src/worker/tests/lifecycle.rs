@@ -1,4 +1,4 @@
-//! Replicas that come to live here, and end, by what others say: the rules R1 to R8 of `worker::lives`, one by one.
+//! Replicas that come to live here, and end, by what others say: the rules R1 to R8 of `worker::lifecycle`, one by one.
 
 use super::snapshots::Fate;
 use super::*;

@@ -60,7 +60,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Replicas at the edges of their lives.
 #[derive(Debug, Default)]
-pub(super) struct Lives {
+pub(super) struct Lifecycle {
     /// Alive, and without state.
     stateless: BTreeSet<GroupId>,
     /// Without state, and let go of: their terms and votes, durable in the store.
@@ -95,7 +95,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for notice in notices {
             match &notice.saying {
                 _ if self.stopped => {}
-                _ if self.lives.held_back.contains_key(&notice.group) => {} // whoever says it will say it again
+                _ if self.lifecycle.held_back.contains_key(&notice.group) => {} // whoever says it will say it again
                 Saying::Contact { descriptor } => self.on_contact(from, &notice, descriptor),
                 Saying::Gone => self.on_gone(from, &notice),
                 Saying::Absent { lowest } => self.on_absent(from, &notice, *lowest),
@@ -108,13 +108,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn on_contact(&mut self, from: NodeId, notice: &Notice, descriptor: &Bytes) {
         let Notice { group, to, .. } = *notice;
         let here = self.resident(group);
-        if self.lives.leaving.contains_key(&group) || here == Some(to) && self.groups.contains_key(&group) {
+        if self.lifecycle.leaving.contains_key(&group) || here == Some(to) && self.groups.contains_key(&group)
+        {
             return;
         }
         if self.lowest(group, to) > to {
             return self.tell_absent(from, notice);
         }
-        let has_state = self.groups.contains_key(&group) || self.lives.barred.contains_key(&group);
+        let has_state = self.groups.contains_key(&group) || self.lifecycle.barred.contains_key(&group);
         if here.is_some_and(|here| here < to) && has_state {
             // The applied membership that names `to` has no other on this node (R1, R2).
             let lowest = to;
@@ -132,12 +133,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// A replica without state begins to exist.
     fn make(&mut self, group: GroupId, replica: ReplicaId, descriptor: &Bytes) {
-        let is_full = self.allowance.is_short() || self.lives.stateless.len() >= STATELESS_MAX;
+        let is_full = self.allowance.is_short() || self.lifecycle.stateless.len() >= STATELESS_MAX;
         if is_full || !self.machine.may_create(group, descriptor) {
             self.counters.creations_refused += 1;
             return;
         }
-        self.lives.dormant.remove(&group);
+        self.lifecycle.dormant.remove(&group);
         self.batch.births.push(Birth {
             group,
             replica,
@@ -154,7 +155,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// A replica that was let go of is spoken to again. It may have pledged itself before: it keeps silent as after a restart.
     fn wake(&mut self, group: GroupId) {
-        if let Some((replica, hard_state)) = self.lives.dormant.remove(&group) {
+        if let Some((replica, hard_state)) = self.lifecycle.dormant.remove(&group) {
             self.open_stateless(group, replica, hard_state);
         }
     }
@@ -164,11 +165,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             hard_state,
             ..Restored::default()
         };
-        self.seat(group, replica, restored, 0);
+        self.add_replica(group, replica, restored, 0);
         let opened = self.groups.get_mut(&group).expect("it was just opened");
         touch(&mut self.busy, group, opened).awaits_state();
         opened.stateless = Some(self.moment.now);
-        self.lives.stateless.insert(group);
+        self.lifecycle.stateless.insert(group);
     }
 
     /// What a restart found without members has no state: it waits until it is spoken to.
@@ -177,7 +178,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             && restored.entries.is_empty()
             && restored.membership.nodes.is_empty();
         if is_stateless {
-            self.lives.dormant.insert(group, (replica, restored.hard_state));
+            self.lifecycle
+                .dormant
+                .insert(group, (replica, restored.hard_state));
         }
         is_stateless
     }
@@ -204,10 +207,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// The replica without state of this group is no more: a birth takes its place.
     fn take_stateless(&mut self, group: GroupId) -> Option<HardState> {
-        if let Some((_, hard_state)) = self.lives.dormant.remove(&group) {
+        if let Some((_, hard_state)) = self.lifecycle.dormant.remove(&group) {
             return Some(hard_state);
         }
-        if !self.lives.stateless.remove(&group) {
+        if !self.lifecycle.stateless.remove(&group) {
             return None;
         }
         let dropped = self.drop_group(group).expect("those without state live here");
@@ -216,13 +219,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Its first snapshot is installed.
     pub(super) fn on_stated(&mut self, group: GroupId) {
-        self.lives.stateless.remove(&group);
+        self.lifecycle.stateless.remove(&group);
     }
 
     /// Somebody who applied it says that the replica is no member any more.
     fn on_gone(&mut self, from: NodeId, notice: &Notice) {
         let Notice { group, to, .. } = *notice;
-        if self.lives.leaving.contains_key(&group) {
+        if self.lifecycle.leaving.contains_key(&group) {
             return; // whoever asks will ask again
         }
         if self.lowest(group, to) > to {
@@ -275,19 +278,19 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// A message to a replica that is not here (any more, or yet). True: it is now, and takes it.
     pub(super) fn on_stray(&mut self, node: NodeId, group: GroupId, envelope: &Envelope) -> bool {
         let Envelope { from, to, .. } = *envelope;
-        let dormant = self.lives.dormant.get(&group);
+        let dormant = self.lifecycle.dormant.get(&group);
         if dormant.is_some_and(|(replica, _)| *replica == to) {
             self.wake(group);
             return true;
         }
-        if self.lives.held_back.contains_key(&group) || self.is_barred(group, to) {
+        if self.lifecycle.held_back.contains_key(&group) || self.is_barred(group, to) {
             return false; // it is about to be here, or it has nothing to say
         }
         match self.groups.contains_key(&group) {
             true => self.counters.misaddressed += 1,
             false => self.counters.unknown_group += 1,
         }
-        if says_hello(&envelope.message) && !self.lives.leaving.contains_key(&group) {
+        if says_hello(&envelope.message) && !self.lifecycle.leaving.contains_key(&group) {
             let notice = Notice {
                 group,
                 from,
@@ -397,8 +400,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             group.stateless = Some(now); // what it promised must be kept: later
         } else {
             let hard_state = group.replica().status().hard_state;
-            self.lives.dormant.insert(id, (from, hard_state));
-            self.lives.stateless.remove(&id);
+            self.lifecycle.dormant.insert(id, (from, hard_state));
+            self.lifecycle.stateless.remove(&id);
             self.drop_group(id);
         }
     }
@@ -435,7 +438,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if self.remove_later(group, lowest) {
             return;
         }
-        if !self.lives.leaving.contains_key(&group) && self.lowest(group, highest) < lowest {
+        if !self.lifecycle.leaving.contains_key(&group) && self.lowest(group, highest) < lowest {
             self.finish(Ending {
                 group,
                 lowest,
@@ -461,14 +464,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.turn.gone.push(group);
             }
         }
-        if let Some(barred) = self.lives.barred.remove(&group) {
+        if let Some(barred) = self.lifecycle.barred.remove(&group) {
             row = barred.row;
             self.counters.removed += 1;
         }
-        self.lives.dormant.remove(&group);
+        self.lifecycle.dormant.remove(&group);
         self.batch.tombstones.push(Tombstone { group, lowest });
         let batch = BatchId(self.ids.batch + 1);
-        self.lives.leaving.insert(group, Leaving { batch, row });
+        self.lifecycle.leaving.insert(group, Leaving { batch, row });
         if let Some((node, notice)) = asker {
             self.after_fsync.notify(node, &absent(&notice, lowest));
         }
@@ -486,7 +489,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.break_off(group.replica());
         self.busy.groups.retain(|busy| *busy != id);
         self.dirty.retain(|dirty| *dirty != id);
-        self.lives.stateless.remove(&id);
+        self.lifecycle.stateless.remove(&id);
         let refused = Outcome::Refused(Refusal::NoSuchGroup);
         group.waiters.dismiss(&refused, &mut self.answers);
         self.waiting_bytes -= group.waiters.released_bytes();
@@ -497,7 +500,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// This batch is durable, and the tombstones in it.
     pub(super) fn on_buried(&mut self, batch: BatchId) {
-        let leaving = &mut self.lives.leaving;
+        let leaving = &mut self.lifecycle.leaving;
         let of_batch = leaving.iter().filter(|(_, leaving)| leaving.batch == batch);
         let buried: Vec<GroupId> = of_batch.map(|(group, _)| *group).collect();
         for group in buried {
@@ -508,7 +511,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// What a checkpoint must say about those whose tombstones are not durable, and about those that were just barred.
     pub(super) fn last_rows(&mut self) -> impl Iterator<Item = GroupRow> + '_ {
-        let Lives { leaving, barred, .. } = &mut self.lives;
+        let Lifecycle { leaving, barred, .. } = &mut self.lifecycle;
         let leaving = leaving.values_mut().map(|leaving| &mut leaving.row);
         let barred = barred.values_mut().map(|barred| &mut barred.row);
         leaving.chain(barred).filter_map(Option::take)
@@ -520,16 +523,16 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         // The store puts a snapshot that was submitted in its place, so a birth after that would be the second one.
         let is_here = found.is_some_and(|found| found.stateless.is_none() || found.installing.is_some());
         is_here
-            || self.lives.barred.contains_key(&group)
-            || self.lives.leaving.contains_key(&group)
+            || self.lifecycle.barred.contains_key(&group)
+            || self.lifecycle.leaving.contains_key(&group)
             || self.lowest(group, replica) > replica
     }
 
     /// The id of the replica here, alive, dormant or barred.
     fn resident(&self, group: GroupId) -> Option<ReplicaId> {
         let alive = self.groups.get(&group).map(|found| found.id);
-        let dormant = || self.lives.dormant.get(&group).map(|(replica, _)| *replica);
-        let barred = || self.lives.barred.get(&group).map(|barred| barred.replica);
+        let dormant = || self.lifecycle.dormant.get(&group).map(|(replica, _)| *replica);
+        let barred = || self.lifecycle.barred.get(&group).map(|barred| barred.replica);
         alive.or_else(dormant).or_else(barred)
     }
 

@@ -1,9 +1,9 @@
 //! Births, installs and tombstones: what each does to the index of logs once its record is durable, and which parent must be kept
-//! because a child's state is still made from its log. Recovery asks the same questions of the ring. Rules: `DESIGN.md`, "Lives".
+//! because a child's state is still made from its log. Recovery asks the same questions of the ring. Rules: `DESIGN.md`, "Lifecycle".
 
 use crate::engine::{Engine, lock};
 use crate::group_log::{GroupLog, LogIndex, SplitAt};
-use crate::record::{Born, Fate, Installed, OpId};
+use crate::record::{Born, Event, Installed, OpId};
 use crate::span::{Piece, Places};
 use crate::state::SplitOutcome;
 use multiraft::{Birth, Completion, EntryId, GroupId, GroupRow, Install, LogBatch, ReplicaId, Tombstone};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Who may be born, who needs whom, and what nobody needs any more.
 #[derive(Debug, Default)]
-pub(crate) struct Lives {
+pub(crate) struct Lifecycle {
     /// The lowest replica ids that may still be born.
     pub(crate) tombstones: BTreeMap<GroupId, ReplicaId>,
     /// Groups whose tombstone changed since the last checkpoint.
@@ -28,7 +28,7 @@ pub(crate) struct Lives {
     pub(crate) gone_cold: Vec<(GroupId, Range<u64>)>,
 }
 
-impl Lives {
+impl Lifecycle {
     /// True when a tombstone forbids this replica.
     pub(crate) fn is_forbidden(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.tombstones
@@ -69,16 +69,16 @@ pub(crate) fn is_progress(log: &GroupLog, snapshot: EntryId) -> bool {
 
 impl Engine {
     /// What a batch does to its groups' existence, in order; its tombstones come after its writes.
-    pub(crate) fn fates(&self, worker: usize, batch: &LogBatch) -> Vec<Fate> {
+    pub(crate) fn events(&self, worker: usize, batch: &LogBatch) -> Vec<Event> {
         self.check_settled(batch);
         let births = batch.births.iter().map(|birth| {
-            Fate::Born(Born {
+            Event::Born(Born {
                 places: self.place_newborn(worker, birth),
                 birth: birth.clone(),
             })
         });
         let installs = batch.installs.iter().map(|install| {
-            Fate::Installed(Installed {
+            Event::Installed(Installed {
                 places: Arc::new(Places::whole(self.take_staged(install.staging))),
                 install: install.clone(),
                 worker,
@@ -95,7 +95,7 @@ impl Engine {
         let mut index = lock(&self.index);
         for birth in &batch.births {
             if let Some(split) = birth.split {
-                index.lives.expected.insert(birth.group, split.parent);
+                index.lifecycle.expected.insert(birth.group, split.parent);
             }
         }
         let installed = batch.installs.iter().map(|install| install.group);
@@ -120,11 +120,11 @@ impl Engine {
 
 impl LogIndex {
     /// A durable record says this. Returns what its worker must hear.
-    pub(crate) fn befall(&mut self, fate: Fate, at: OpId) -> Option<(usize, Completion)> {
-        match fate {
-            Fate::Born(born) => self.bear(&born, at),
-            Fate::Installed(installed) => return Some(self.install(&installed, at)),
-            Fate::Buried(tombstone) => self.bury(tombstone),
+    pub(crate) fn take_event(&mut self, event: Event, at: OpId) -> Option<(usize, Completion)> {
+        match event {
+            Event::Born(born) => self.bear(&born, at),
+            Event::Installed(installed) => return Some(self.install(&installed, at)),
+            Event::Removed(tombstone) => self.bury(tombstone),
         }
         None
     }
@@ -132,9 +132,9 @@ impl LogIndex {
     fn bear(&mut self, born: &Born, at: OpId) {
         let birth = &born.birth;
         let group = birth.group;
-        self.lives.expected.remove(&group);
-        if self.lives.is_forbidden(group, birth.replica) {
-            self.lives.dying.extend_from_slice(born.places.pieces());
+        self.lifecycle.expected.remove(&group);
+        if self.lifecycle.is_forbidden(group, birth.replica) {
+            self.lifecycle.dying.extend_from_slice(born.places.pieces());
             return;
         }
         if let Some(split) = birth.split {
@@ -151,7 +151,7 @@ impl LogIndex {
         let mut log = GroupLog::born(born, at);
         if let Some(before) = self.groups.remove(&group) {
             log.succeed(&before);
-            self.lives.discard(group, &before);
+            self.lifecycle.discard(group, &before);
         }
         self.groups.insert(group, log);
     }
@@ -167,9 +167,9 @@ impl LogIndex {
         if is_installed {
             let after = GroupLog::installed(installed, at, log);
             let before = std::mem::replace(log, after);
-            self.lives.discard(group, &before);
+            self.lifecycle.discard(group, &before);
         } else {
-            self.lives.dying.extend_from_slice(installed.places.pieces());
+            self.lifecycle.dying.extend_from_slice(installed.places.pieces());
         }
         let completion = Completion::Installed {
             group,
@@ -182,12 +182,12 @@ impl LogIndex {
 
     fn bury(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
-        if !self.lives.bury(tombstone) {
+        if !self.lifecycle.bury(tombstone) {
             return;
         }
         if self.groups.get(&group).is_some_and(|log| log.replica < lowest) {
             let log = self.groups.remove(&group).expect("just seen");
-            self.lives.discard(group, &log);
+            self.lifecycle.discard(group, &log);
         }
     }
 
@@ -197,7 +197,7 @@ impl LogIndex {
             .groups
             .values()
             .filter_map(|log| log.parent.map(|split| split.parent));
-        let mut expected = self.lives.expected.values();
+        let mut expected = self.lifecycle.expected.values();
         !children.any(|parent| parent == group) && !expected.any(|parent| *parent == group)
     }
 
@@ -216,10 +216,10 @@ impl LogIndex {
     }
 
     /// What a split makes of the child.
-    pub(crate) fn fate_of(&self, group: GroupId, replica: ReplicaId) -> SplitOutcome {
+    pub(crate) fn outcome_of(&self, group: GroupId, replica: ReplicaId) -> SplitOutcome {
         let is_known = |log: &GroupLog| log.replica == replica && log.is_initialised();
         match self.groups.get(&group) {
-            _ if self.lives.is_forbidden(group, replica) => SplitOutcome::Forbidden,
+            _ if self.lifecycle.is_forbidden(group, replica) => SplitOutcome::Forbidden,
             Some(log) if log.replica > replica => SplitOutcome::Forbidden,
             Some(log) if is_known(log) && log.parent.is_some() => SplitOutcome::Replayed,
             Some(log) if is_known(log) => SplitOutcome::Known,
@@ -231,7 +231,7 @@ impl LogIndex {
     /// is not durable and will make a row of its own.
     pub(crate) fn froze(&mut self, row: &GroupRow, moved: Option<&Arc<Places>>) -> bool {
         let group = row.group;
-        if self.lives.is_forbidden(group, row.replica) {
+        if self.lifecycle.is_forbidden(group, row.replica) {
             return false;
         }
         match self.groups.get_mut(&group) {
@@ -239,7 +239,7 @@ impl LogIndex {
             Some(log) if log.replica == row.replica && (log.is_initialised() || moved.is_none()) => {
                 log.froze(row);
                 if let Some(moved) = moved {
-                    self.lives.dying.extend_from_slice(log.places.pieces());
+                    self.lifecycle.dying.extend_from_slice(log.places.pieces());
                     log.places = Arc::clone(moved);
                 }
             }
@@ -257,14 +257,14 @@ impl LogIndex {
         let mut log = GroupLog::of_row(row, Arc::clone(places), self.durable);
         if let Some(before) = self.groups.remove(&row.group) {
             log.succeed(&before);
-            self.lives.discard(row.group, &before);
+            self.lifecycle.discard(row.group, &before);
         }
         self.groups.insert(row.group, log);
     }
 
     /// What no row maps once the rows of the index as it is now are durable.
     pub(crate) fn take_dying(&mut self) -> Vec<Piece> {
-        let dying = std::mem::take(&mut self.lives.dying);
+        let dying = std::mem::take(&mut self.lifecycle.dying);
         if dying.is_empty() {
             return dying;
         }
