@@ -40,24 +40,26 @@ impl Order {
 pub(crate) struct Shipping {
     /// The worker's own inbox. Without it nothing can be sent, for nobody would hear of the end.
     back: Option<InboxSender>,
-    waiting: VecDeque<Order>,
+    /// By the node that they go to; no queue is empty.
+    waiting: BTreeMap<NodeId, VecDeque<Order>>,
     sending: BTreeMap<Key, Sending>,
     most: usize,
 }
 
 #[derive(Debug)]
 struct Sending {
+    node: NodeId,
     handle: BulkHandle,
     /// Every byte has left: to stop it now would only hide how it ended.
     is_out: Arc<AtomicBool>,
 }
 
 impl Shipping {
-    /// At most `most` at a time.
+    /// `most` at a time, and one more if all of these go to one node.
     pub(crate) fn new(most: usize) -> Shipping {
         Shipping {
             back: None,
-            waiting: VecDeque::new(),
+            waiting: BTreeMap::new(),
             sending: BTreeMap::new(),
             most,
         }
@@ -68,13 +70,16 @@ impl Shipping {
     }
 
     pub(crate) fn order(&mut self, order: Order) {
-        self.waiting.push_back(order);
+        self.waiting.entry(order.node).or_default().push_back(order);
     }
 
     /// Gives an order up. What is on its way comes back as ended; what still waits does not.
     pub(crate) fn cancel(&mut self, group: GroupId, life: Life, id: OrderId) {
         let key = (group, life, id);
-        self.waiting.retain(|order| order.key() != key);
+        self.waiting.retain(|_, orders| {
+            orders.retain(|order| order.key() != key);
+            !orders.is_empty()
+        });
         if let Some(sending) = self.sending.get(&key)
             && !sending.is_out.load(Ordering::Relaxed)
         {
@@ -92,7 +97,8 @@ impl Shipping {
             .collect();
         let waiting = self
             .waiting
-            .iter()
+            .values()
+            .flatten()
             .filter(|order| order.address.group == group && order.life == life);
         ids.extend(waiting.map(|order| order.id));
         ids.into_iter().for_each(|id| self.cancel(group, life, id));
@@ -105,32 +111,49 @@ impl Shipping {
 
     /// How many are being sent, and how many wait.
     pub(crate) fn load(&self) -> (usize, usize) {
-        (self.sending.len(), self.waiting.len())
+        (self.sending.len(), self.waiting.values().map(VecDeque::len).sum())
+    }
+
+    /// The next order that may begin: for the node to which the fewest are being sent. A node whose disk hangs keeps its streams until
+    /// they time out, so it never has the last place.
+    fn next(&mut self) -> Option<Order> {
+        let sent_to = |node: &NodeId| self.sending.values().filter(|it| it.node == *node).count();
+        let node = *self.waiting.keys().min_by_key(|node| sent_to(node))?;
+        let has_all = |it: &Sending| it.node != node && sent_to(&it.node) == self.most;
+        let places = self.most + usize::from(self.sending.values().any(has_all));
+        if self.sending.len() >= places {
+            return None;
+        }
+        let orders = self.waiting.get_mut(&node)?;
+        let order = orders.pop_front();
+        if orders.is_empty() {
+            self.waiting.remove(&node);
+        }
+        order
     }
 
     /// Begins as many as may be sent.
     pub(crate) fn start(&mut self, storage: &mut impl RaftStorage, network: &impl RaftNetwork) {
-        let Some(back) = &self.back else { return };
-        while self.sending.len() < self.most
-            && let Some(order) = self.waiting.pop_front()
+        while self.back.is_some()
+            && let Some(order) = self.next()
         {
             let is_out = Arc::new(AtomicBool::new(false));
-            let key = order.key();
+            let (key, node) = (order.key(), order.node);
             let source = Source {
                 reader: storage.snapshot(order.address.group),
                 is_open: false,
                 is_behind: false,
                 holds: Index(0),
                 is_out: Arc::clone(&is_out),
-                back: back.clone(),
+                back: self.back.clone().expect("it is connected"),
                 order,
             };
             let handle = network.send_bulk(Bulk {
-                to: source.order.node,
+                to: node,
                 header: wire::encode_address(&source.order.address),
                 source: Box::new(source),
             });
-            self.sending.insert(key, Sending { handle, is_out });
+            self.sending.insert(key, Sending { node, handle, is_out });
         }
     }
 }

@@ -81,7 +81,7 @@ pub struct WorkerOptions {
     #[deprecated(note = "has no effect: frames leave at once")]
     #[expect(missing_docs)]
     pub spares_wait: Duration,
-    /// Snapshots sent at a time; more wait.
+    /// Snapshots sent at a time; more wait. While all of them go to one node, one more may go to another.
     pub snapshots_max: usize,
     /// Seeds the replicas' election timeouts.
     pub seed: u64,

@@ -218,6 +218,23 @@ fn no_more_snapshots_leave_at_a_time_than_may() {
 }
 
 #[test]
+fn a_node_that_takes_no_snapshots_holds_up_none_for_others() {
+    let mut trio = Trio::with_one_left_behind(5);
+    trio.pass(Duration::from_millis(300));
+    assert_eq!(trio.nodes[0].worker.snapshots(), (2, 3), "nobody carries them");
+    for id in [98, 99] {
+        let order = Order {
+            node: NodeId(2),
+            id: raft_core::OrderId(id),
+            ..order_of(&trio)
+        };
+        trio.nodes[0].worker.shipping.order(order);
+    }
+    trio.turn(0);
+    assert_eq!(trio.nodes[0].worker.snapshots(), (3, 4));
+}
+
+#[test]
 fn a_log_is_cut_by_order_although_a_member_needs_it() {
     let mut trio = Trio::with_options(1, cutting(u64::MAX));
     trio.lead(0, 1);
