@@ -94,12 +94,7 @@ pub struct Plan {
 impl Plan {
     /// Faults that come, each at least once.
     fn kinds(&self) -> Vec<Kind> {
-        let stood = || {
-            Kind::ALL
-                .into_iter()
-                .filter(|kind| !Kind::NOT_STOOD.contains(kind))
-        };
-        self.only.map_or_else(|| stood().collect(), |kind| vec![kind])
+        self.only.map_or_else(|| Kind::ALL.to_vec(), |kind| vec![kind])
     }
 
     /// A fault holds between these times: short runs have short ones.

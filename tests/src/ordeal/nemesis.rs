@@ -125,9 +125,6 @@ impl Kind {
         Kind::LoseDisk,
     ];
 
-    /// What nodes do not stand yet: it comes only when it is asked for.
-    pub(super) const NOT_STOOD: [Kind; 1] = [Kind::FailSockets];
-
     pub(super) fn name(self) -> &'static str {
         match self {
             Kind::KillOne => "kill -9 of one",
