@@ -2,6 +2,7 @@
 
 use flotilla::gateway::resp::RespOptions;
 use flotilla::gateway::resp::testing::{Gateway, MemoryService};
+use flotilla_tests::cluster::Cluster;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
@@ -107,11 +108,14 @@ except redis.AuthenticationError:
 }
 
 #[test]
-fn the_rust_crate_works() {
-    let gateway = gateway(None);
-    for protocol in ["resp2", "resp3"] {
-        let client = redis::Client::open(format!("redis://{}/?protocol={protocol}", gateway.address))
-            .expect("an address");
+fn the_rust_crate_works_on_a_cluster() {
+    let cluster = Cluster::start(3, 16, &[]);
+    for (protocol, node) in ["resp2", "resp3", "resp2"].into_iter().zip(&cluster.nodes) {
+        let client = redis::Client::open(format!(
+            "redis://127.0.0.1:{}/?protocol={protocol}",
+            node.resp_port
+        ))
+        .expect("an address");
         let mut connection = client.get_connection().expect("a connection");
         let () = redis::cmd("SET")
             .arg("k")

@@ -2,6 +2,7 @@
 //! What each command means is checked by the differential test, what each client needs by `redis_clients.rs`.
 
 use flotilla_tests::cluster::Cluster;
+use std::io::Write;
 use std::process::{Command, Stdio};
 
 /// Runs a tool to its end; what it printed, with its exit status checked.
@@ -76,6 +77,35 @@ fn redis_benchmark_runs_clean(port: u16) {
     assert_eq!(complaint, None, "{report}");
 }
 
+/// All nodes at once are given large values as fast as they take them.
+fn an_import_loses_no_row(ports: &[u16]) {
+    const ROWS: usize = 100;
+    let value = "v".repeat(100_000);
+    let import = |port: u16| {
+        let mut tool = Command::new("redis-cli");
+        tool.args(["-p", &port.to_string(), "--pipe"]);
+        let tool = tool.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut tool = tool.expect("redis-cli runs");
+        let mut input = tool.stdin.take().expect("piped");
+        for row in 0..ROWS {
+            let key = format!("{:02x}:import:{port}", row * 256 / ROWS);
+            let set = redis::cmd("SET").arg(key).arg(&value).get_packed_command();
+            input.write_all(&set).expect("it reads");
+        }
+        drop(input);
+        let said = tool.wait_with_output().expect("it ends").stdout;
+        let said = String::from_utf8_lossy(&said);
+        assert!(said.contains(&format!("errors: 0, replies: {ROWS}")), "{said}");
+    };
+    std::thread::scope(|scope| {
+        for port in ports {
+            scope.spawn(|| import(*port));
+        }
+    });
+    let keys = redis_cli(ports[0], &["keys", "*:import:*"]);
+    assert_eq!(keys.lines().count(), ROWS * ports.len());
+}
+
 /// A pipeline over all ranges through a node that leads a third of them, and a scan over all of them.
 const REDIS_PY: &str = r#"
 import sys, redis
@@ -101,4 +131,5 @@ fn the_tools_people_have_work_on_a_cluster() {
         tool("/usr/bin/python3", &["-c", REDIS_PY, &ports[1].to_string()]).trim_end()
     );
     redis_benchmark_runs_clean(ports[0]);
+    an_import_loses_no_row(&ports);
 }
