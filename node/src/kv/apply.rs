@@ -392,23 +392,24 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         let clock = self.counters.clock;
         let (mut due, mut next) = (Vec::new(), u64::MAX);
         self.state.scan(start, end, &mut |row, _| {
-            let (deadline, key) = read_deadline_row(row).expect("only index rows lie between the bounds");
+            let (deadline, _) = read_deadline_row(row).expect("only index rows lie between the bounds");
             if deadline > clock || due.len() == PURGE_KEYS_MAX {
                 next = deadline;
                 return ControlFlow::Break(());
             }
-            due.push((Bytes::copy_from_slice(row), user_row(key)));
+            due.push((Bytes::copy_from_slice(row), deadline));
             ControlFlow::Continue(())
         });
-        for (index_row, row) in due {
+        for (index_row, deadline) in due {
             self.state.delete(&index_row);
-            let key = user_key(&row).expect("the index names user keys");
-            if self.span.contains(key) {
-                let bytes = self.state.head(&row).map_or(0, |(_, length)| length);
-                self.uncount(&row, bytes);
+            let (_, key) = read_deadline_row(&index_row).expect("it was read before");
+            // A split takes keys away and leaves their index. A merge brings them back, perhaps with other deadlines, or not at all.
+            let found = self.span.contains(key).then(|| self.find_head(key));
+            if let Some(found) = found.filter(|found| found.stored_deadline == Some(deadline)) {
+                self.uncount(&found.row, found.stored_bytes.expect("it has a deadline"));
                 self.counters.version += 1;
-                self.state.delete(&row);
-            } // else a split took the key away, and left the index
+                self.state.delete(&found.row);
+            }
         }
         self.counters.next_expiry = next;
     }

@@ -21,6 +21,8 @@ pub mod query;
 pub mod record;
 pub mod span;
 pub mod split;
+#[cfg(test)]
+mod split_tests;
 pub mod state;
 pub mod tag;
 pub mod touched;
