@@ -5,7 +5,8 @@
 use crate::audit::Audit;
 use crate::descriptor::RangeDescriptor;
 use crate::kv::{self, Outlook, Span};
-use crate::merge::is_merge;
+use crate::merge::steps::Frozen;
+use crate::merge::{self, is_merge};
 use crate::metrics::Metrics;
 use crate::pace::{Pace, WallClock};
 use crate::stages::WriteTrace;
@@ -13,7 +14,6 @@ use crate::view::View;
 use batch::Batch;
 use bytes::Bytes;
 use loads::Counted;
-use merges::Frozen;
 use multiraft::host::HostClock;
 use multiraft::{
     Clock, CutId, Entry, EntryId, GroupId, Instant, NodeId, Payload, Queried, RestoredGroup, SplitChild,
@@ -197,7 +197,7 @@ impl StateMachine for Machine {
             left = rest;
             if let Some((entry, rest)) = rest.split_first() {
                 if merges::ordered(entry).is_some() {
-                    answers.push(local.merge(&mut self.state, entry));
+                    answers.push(local.merge(&mut self.state, entry, self.now));
                     self.watch
                         .view
                         .freeze(group, local.frozen.map(|frozen| GroupId(frozen.into)));
@@ -267,7 +267,8 @@ impl StateMachine for Machine {
         self.watch.trace.taken(group);
         let local = self.groups.get(&group);
         local.map_or(wall, |local| {
-            let is_free = local.expiry.load(Ordering::Relaxed) == NEVER;
+            // A frozen range may have deadlines, though none is due.
+            let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
             lock(&local.pace).stamp(now, (ahead, clock), is_free)
         })
     }
@@ -286,7 +287,7 @@ impl StateMachine for Machine {
 
     fn growth(&self, command: &[u8]) -> u64 {
         match is_merge(command) {
-            true => command.len() as u64,
+            true => merge::growth(command),
             false => kv::growth(command),
         }
     }
@@ -313,7 +314,7 @@ impl StateMachine for Machine {
             state: &mut self.state,
             group,
         };
-        let (barred, frozen) = (audits::load_barred(&rows), merges::load_frozen(&rows));
+        let (barred, frozen) = (audits::load_barred(&rows), Frozen::load(&rows));
         let Timed { next: expiry, pace } = self.watch.expiries.of(group);
         let clock = kv::clock(&rows);
         lock(&pace).open(clock, self.now);

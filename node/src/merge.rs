@@ -14,7 +14,9 @@
 //!
 //! **Why the rows go through the log.** A range that is worth merging is small. So nothing is asked of the store but a place for the rows,
 //! the replicas may live on other nodes and workers, and a restart replays them like any write. TiKV and CockroachDB merge large ranges,
-//! too, and first move their replicas to the same nodes for that.
+//! too, and first move their replicas to the same nodes for that. Then no row is copied, but every replica of the right range must have
+//! applied the freeze before the left one absorbs it: one node that is down holds up the merge, and the keys with it. Here a majority of
+//! each range is enough, and the price is [`MERGED_BYTES_MAX`].
 
 use crate::encoding::{decode, encode};
 use crate::kv::Slice;
@@ -22,6 +24,8 @@ use crate::kv::split::Totals;
 use crate::meta::encoding::Described;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+pub(crate) mod steps;
 
 /// First byte of such a command or query and of its answer; no other one of a data group begins so.
 const FORMAT: u8 = 0xa3;
@@ -53,6 +57,8 @@ pub enum Merge<'a> {
         frozen: u64,
         /// Named by whoever sends them; never used before.
         attempt: u64,
+        /// What the right range knows besides its rows.
+        totals: Totals,
     },
     /// To the left range: some of the rows. Answers `Done`.
     Rows {
@@ -70,8 +76,6 @@ pub enum Merge<'a> {
         attempt: u64,
         /// How many `Rows` there were.
         parts: u64,
-        /// What the right range knew besides its rows.
-        totals: Totals,
     },
     /// To the left range: it will never absorb what was frozen then. Answers `Done`, or `Absorbed` if it has.
     Decline {
@@ -146,11 +150,29 @@ pub enum Refused {
     /// Written by another version.
     #[error("not a command this node understands")]
     Undecodable,
+    /// Keys would end before their time.
+    #[error("the clocks of the two ranges are seconds apart, and keys would expire early")]
+    Clocks,
 }
 
 /// True for the payload of a log entry, or a query, that belongs to a merge.
 pub fn is_merge(payload: &[u8]) -> bool {
     payload.first() == Some(&FORMAT)
+}
+
+/// By how much the command of a merge may let the state grow. What ends a merge counts as nothing: it must be taken while space is short,
+/// or the keys of a frozen range could not even be deleted.
+pub fn growth(command: &[u8]) -> u64 {
+    match Merge::decode(command) {
+        // No range is of generation 0: that only asks for the freeze that there is.
+        Ok(
+            Merge::Freeze { generation: 0, .. }
+            | Merge::Thaw { .. }
+            | Merge::Absorb { .. }
+            | Merge::Decline { .. },
+        ) => 0,
+        Ok(Merge::Freeze { .. } | Merge::Begin { .. } | Merge::Rows { .. }) | Err(_) => command.len() as u64,
+    }
 }
 
 impl<'a> Merge<'a> {

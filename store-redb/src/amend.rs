@@ -10,7 +10,11 @@ use crate::node_file::io_error;
 use crate::offline::{CACHE_BYTES, Offline};
 use crate::options::{Identity, Options};
 use crate::recover::open_error;
+use crate::slot::Slot;
+use crate::span::{Piece, Span};
+use crate::state::KeySpan;
 use crate::store::{Opened, Store};
+use crate::tables::{Base, Broken};
 use bytes::Bytes;
 use multiraft::{GroupId, LogBatch, ReplicaId, RestoredGroup};
 use std::collections::BTreeMap;
@@ -82,6 +86,28 @@ impl Offline {
         base.get(&slot.key(key)).map_err(open_error)
     }
 
+    /// All keys of a span that a group has, with their values, as of the last checkpoint. For spans that hold little.
+    pub fn rows(
+        &self,
+        group: GroupId,
+        (start, end): KeySpan<'_>,
+    ) -> Result<BTreeMap<Bytes, Bytes>, OpenError> {
+        let span = Span::between(Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
+        let places = lock(&self.engine.index)
+            .groups
+            .get(&group)
+            .map(|log| Arc::clone(&log.places));
+        let base = self.engine.memory(0).base.clone();
+        let base = base.expect("an open file has a state");
+        let mut rows = BTreeMap::new();
+        if let (Some(span), Some(places)) = (span, places) {
+            for piece in places.within(&span) {
+                read_piece(&base, &piece, &mut rows).map_err(open_error)?;
+            }
+        }
+        Ok(rows)
+    }
+
     /// Writes the batch's writes and tombstones to the file, as one record, durably. The next start finds the groups with them.
     pub fn amend(self, batch: &LogBatch) -> Result<(), AmendError> {
         let options = Options {
@@ -106,4 +132,14 @@ impl Offline {
         }
         written
     }
+}
+
+fn read_piece(base: &Base, piece: &Piece, rows: &mut BTreeMap<Bytes, Bytes>) -> Result<(), Broken> {
+    let (lower, upper) = (piece.span.lower(piece.slot), piece.span.upper(piece.slot));
+    for row in base.data.range(&lower[..]..&upper[..])? {
+        let (key, row) = row?;
+        let value = base.value(key.value(), row.value())?;
+        rows.insert(Bytes::copy_from_slice(Slot::user_key(key.value())?), value);
+    }
+    Ok(())
 }

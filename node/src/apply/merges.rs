@@ -2,67 +2,19 @@
 //! What the entries mean: `merge.rs`.
 
 use super::splits::save_roles;
-use super::{Local, Rows};
-use crate::kv::split::{Totals, absorb, rows_of};
+use super::{Local, Rows, lock};
+use crate::kv::split::rows_of;
 use crate::kv::{self, State};
-use crate::merge::{Answer, Export, Merge, Refused, is_merge};
+use crate::merge::steps::{BEHIND, DECIDED, Frozen, Merging, Neighbour};
+use crate::merge::{Answer, Export, Refused, is_merge};
 use crate::meta::encoding::Described;
-use bytes::{BufMut, Bytes, BytesMut};
-use multiraft::{Entry, GroupId, Payload, Stamp};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use bytes::Bytes;
+use multiraft::{Entry, GroupId, Instant, Payload, Stamp};
 use std::ops::{Bound, ControlFlow};
 use store_redb::WorkerState;
 
-/// Among the rows that a group keeps for itself: the right range is frozen; the left one takes rows; what it decided about others.
-const FROZEN: &[u8] = &[0x00, 0x04];
-const TAKING: &[u8] = &[0x00, 0x05];
-const DECIDED: &[u8] = &[0x00, 0x06];
-/// An answer to [`Export`] ends with the row that reaches this.
+/// An answer to [`Export`] has no more than this, or one row: so it fits into an entry of the smallest ring.
 const EXPORT_BYTES: usize = 1 << 20;
-
-/// The range serves no key: its neighbour is to have them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Frozen {
-    /// By the entry with this index.
-    at: u64,
-    pub(super) into: u64,
-}
-
-/// Rows of a neighbour that come.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Taking {
-    right: Described,
-    frozen: u64,
-    attempt: u64,
-    /// The next part.
-    next: u64,
-}
-
-/// What became of a neighbour that was frozen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Decided {
-    Absorbed,
-    /// By this freeze or an earlier one, never.
-    Declined(u64),
-}
-
-fn load<T: DeserializeOwned>(rows: &Rows<'_>, key: &[u8]) -> Option<T> {
-    let row = rows.get(key)?;
-    Some(postcard::from_bytes(&row).expect("rows are checked when they are read"))
-}
-
-fn save<T: Serialize>(rows: &mut Rows<'_>, key: &[u8], row: &T) {
-    let bytes = postcard::to_allocvec(row).expect("plain data always has a byte form");
-    rows.put(Bytes::copy_from_slice(key), bytes.into());
-}
-
-fn decided(right: u64) -> Bytes {
-    let mut row = BytesMut::with_capacity(10);
-    row.put_slice(DECIDED);
-    row.put_u64(right);
-    row.freeze()
-}
 
 /// The step of a merge that an entry orders, and its stamp.
 pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
@@ -72,109 +24,45 @@ pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     }
 }
 
-/// Whether the group is frozen, as its state says.
-pub(super) fn load_frozen(rows: &Rows<'_>) -> Option<Frozen> {
-    load(rows, FROZEN)
-}
-
-type Outcome = Result<Answer, Refused>;
-
 impl Local {
     /// Applies an entry of a merge.
-    pub(super) fn merge(&mut self, state: &mut WorkerState, entry: &Entry) -> Bytes {
+    pub(super) fn merge(&mut self, state: &mut WorkerState, entry: &Entry, now: Instant) -> Bytes {
         let (stamp, payload) = ordered(entry).expect("the caller looked");
         if self.frozen.is_none() {
             self.pass(stamp, state);
         }
-        let done = Merge::decode(payload).and_then(|merge| match self.range.group {
+        let (group, rows) = (self.range.group, &mut self.rows(state));
+        let range = &mut self.range;
+        let done = match group {
             GroupId::META => Err(Refused::Undecodable),
-            _ => self.take_step(state, entry.id.index.0, merge),
-        });
-        let answer = done.unwrap_or_else(|why| Answer::Refused {
-            why,
-            range: Described(self.range.clone()),
-        });
-        answer.encode()
-    }
-
-    fn take_step(&mut self, state: &mut WorkerState, at: u64, merge: Merge<'_>) -> Outcome {
-        match merge {
-            Merge::Freeze { generation, into } => self.freeze(state, at, generation, into),
-            Merge::Thaw { frozen } => self.thaw(state, frozen),
-            _ if self.frozen.is_some() => Err(Refused::Busy),
-            Merge::Begin {
-                right,
-                frozen,
-                attempt,
-            } => self.begin_taking(state, right, frozen, attempt),
-            Merge::Rows {
-                attempt,
-                number,
-                rows,
-            } => {
-                let mut own = self.rows(state);
-                let mut taking = current(&own, attempt, number)?;
-                for (key, value) in rows {
-                    own.put(Bytes::copy_from_slice(key.0), Bytes::copy_from_slice(value.0));
-                }
-                taking.next += 1;
-                save(&mut own, TAKING, &taking);
-                Ok(self.done())
+            _ => Merging { rows, range }.apply(entry.id.index.0, stamp, payload),
+        };
+        let (answer, neighbour) = match done {
+            Ok(done) => done,
+            Err(why) => {
+                let range = Described(self.range.clone());
+                return Answer::Refused { why, range }.encode();
             }
-            Merge::Absorb {
-                attempt,
-                parts,
-                totals,
-            } => self.absorb(state, attempt, parts, &totals),
-            Merge::Decline { right, frozen } => self.decline(state, right, frozen),
+        };
+        self.publish(kv::outlook(rows));
+        self.set_frozen(Frozen::load(rows));
+        let clock = kv::clock(rows);
+        match neighbour {
+            Some(Neighbour::Comes(right)) => state.renew(group, &spans(&rows_of(right.span()))),
+            Some(Neighbour::Declined(right)) => state.abandon(group, &spans(&rows_of(right.span()))),
+            // Time goes on from the neighbour's clock, or it would stand until this one has caught up.
+            Some(Neighbour::Absorbed(_)) if clock > self.clock => {
+                self.clock = clock;
+                lock(&self.pace).applied(clock, now);
+            }
+            Some(Neighbour::Absorbed(_)) | None => {}
         }
+        answer.encode()
     }
 
     fn rows<'s>(&self, state: &'s mut WorkerState) -> Rows<'s> {
         let group = self.range.group;
         Rows { state, group }
-    }
-
-    fn done(&self) -> Answer {
-        Answer::Done(Described(self.range.clone()))
-    }
-
-    fn freeze(&mut self, state: &mut WorkerState, at: u64, generation: u64, into: u64) -> Outcome {
-        let mut rows = self.rows(state);
-        let frozen = match self.frozen {
-            Some(frozen) if frozen.into == into => frozen,
-            Some(_) => return Err(Refused::Busy),
-            None if load::<Taking>(&rows, TAKING).is_some() => return Err(Refused::Busy),
-            None if generation != self.range.generation => {
-                return Err(Refused::Generation(self.range.generation));
-            }
-            None => {
-                let frozen = Frozen { at, into };
-                save(&mut rows, FROZEN, &frozen);
-                frozen
-            }
-        };
-        let totals = Totals::of(&rows);
-        self.set_frozen(Some(frozen));
-        Ok(Answer::Frozen {
-            frozen: frozen.at,
-            range: Described(self.range.clone()),
-            totals,
-        })
-    }
-
-    fn thaw(&mut self, state: &mut WorkerState, frozen: u64) -> Outcome {
-        if self.frozen.is_some_and(|known| known.at != frozen) {
-            return Err(Refused::NotFrozen);
-        }
-        // Its members may have changed meanwhile, and a generation is one descriptor.
-        self.range.generation += u64::from(self.frozen.is_some());
-        let mut rows = self.rows(state);
-        rows.delete(FROZEN);
-        let outlook = kv::outlook(&rows);
-        self.set_frozen(None);
-        self.publish(outlook);
-        Ok(self.done())
     }
 
     /// A frozen range has nothing to do when keys expire.
@@ -184,77 +72,6 @@ impl Local {
             self.expiry
                 .store(super::NEVER, std::sync::atomic::Ordering::Relaxed);
         }
-    }
-
-    fn begin_taking(
-        &mut self,
-        state: &mut WorkerState,
-        right: Described,
-        frozen: u64,
-        attempt: u64,
-    ) -> Outcome {
-        let mut rows = self.rows(state);
-        match load(&rows, &decided(right.group.0)) {
-            Some(Decided::Absorbed) => return Ok(Answer::Absorbed(Described(self.range.clone()))),
-            Some(Decided::Declined(until)) if frozen <= until => return Err(Refused::Declined),
-            _ => {}
-        }
-        if self.range.end.as_ref() != Some(&right.start) {
-            return Err(Refused::NotNeighbours);
-        }
-        match load::<Taking>(&rows, TAKING) {
-            Some(other) if other.right.group != right.group => return Err(Refused::Busy),
-            _ => {}
-        }
-        let taking = Taking {
-            right: right.clone(),
-            frozen,
-            attempt,
-            next: 0,
-        };
-        save(&mut rows, TAKING, &taking);
-        let group = self.range.group;
-        state.renew(group, &spans(&rows_of(right.span())));
-        Ok(self.done())
-    }
-
-    fn absorb(&mut self, state: &mut WorkerState, attempt: u64, parts: u64, totals: &Totals) -> Outcome {
-        let mut rows = self.rows(state);
-        let Taking { right, .. } = current(&rows, attempt, parts)?;
-        if self.range.end.as_ref() != Some(&right.start) {
-            return Err(Refused::NotNeighbours);
-        }
-        rows.delete(TAKING);
-        save(&mut rows, &decided(right.group.0), &Decided::Absorbed);
-        absorb(&mut rows, &right.start, totals);
-        let outlook = kv::outlook(&rows);
-        self.clock = self.clock.max(kv::clock(&rows));
-        self.range.end.clone_from(&right.end);
-        self.range.generation = self.range.generation.max(right.generation) + 1;
-        self.publish(outlook);
-        Ok(self.done())
-    }
-
-    fn decline(&mut self, state: &mut WorkerState, right: u64, frozen: u64) -> Outcome {
-        let mut rows = self.rows(state);
-        let key = decided(right);
-        let known = load(&rows, &key);
-        if known == Some(Decided::Absorbed) {
-            return Ok(Answer::Absorbed(Described(self.range.clone())));
-        }
-        let until = match known {
-            Some(Decided::Declined(until)) => until.max(frozen),
-            _ => frozen,
-        };
-        save(&mut rows, &key, &Decided::Declined(until));
-        let taking = load::<Taking>(&rows, TAKING);
-        if let Some(taking) = taking.filter(|taking| taking.right.group.0 == right && taking.frozen <= until)
-        {
-            rows.delete(TAKING);
-            let group = self.range.group;
-            state.abandon(group, &spans(&rows_of(taking.right.span())));
-        }
-        Ok(self.done())
     }
 
     /// Applies entries to a frozen range: they change nothing but who is in its group.
@@ -296,7 +113,7 @@ impl Local {
             Err(why) => return refused(why),
         };
         let [keys, answers] = rows_of(self.range.span());
-        let decided = (Bytes::from_static(DECIDED), Bytes::from_static(&[0x00, 0x07]));
+        let decided = (Bytes::from_static(DECIDED), Bytes::from_static(BEHIND));
         let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
         for (start, end) in [decided, keys, answers] {
             let start = start.max(Bytes::copy_from_slice(&from));
@@ -307,11 +124,11 @@ impl Local {
                 Bound::Included(&start),
                 Bound::Excluded(&end),
                 &mut |key, value| {
-                    if bytes >= EXPORT_BYTES {
+                    bytes += key.len() + value.len();
+                    if bytes > EXPORT_BYTES && !found.is_empty() {
                         next = Some(key.to_vec());
                         return ControlFlow::Break(());
                     }
-                    bytes += key.len() + value.len();
                     found.push((key.to_vec(), value.to_vec()));
                     ControlFlow::Continue(())
                 },
@@ -319,13 +136,6 @@ impl Local {
         }
         Answer::Rows { rows: found, next }.encode()
     }
-}
-
-/// The rows that come, if this is the next part of them.
-fn current(rows: &Rows<'_>, attempt: u64, number: u64) -> Result<Taking, Refused> {
-    let taking = load::<Taking>(rows, TAKING).ok_or(Refused::Superseded)?;
-    let is_next = taking.attempt == attempt && taking.next == number;
-    is_next.then_some(taking).ok_or(Refused::Superseded)
 }
 
 fn spans(rows: &[(Bytes, Bytes); 2]) -> [store_redb::KeySpan<'_>; 2] {

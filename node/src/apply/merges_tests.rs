@@ -25,14 +25,15 @@ fn split() -> (Played, SplitChild) {
     (played, children[0].clone())
 }
 
-struct Child(u64);
+/// The end of its log, and its time.
+struct Child(u64, u64);
 
 impl Child {
     fn run(&mut self, played: &mut Played, command: Bytes) -> Bytes {
         self.0 += 1;
         let entry = Entry {
             id: EntryId::new(2, self.0),
-            payload: Payload::Command(Stamp(9_000), command),
+            payload: Payload::Command(Stamp(self.1), command),
         };
         played.run_child(entry)
     }
@@ -76,12 +77,13 @@ fn freeze(child: &mut Child, played: &mut Played, generation: u64) -> (u64, Desc
     }
 }
 
-fn begin(right: &Described, frozen: u64, attempt: u64) -> Merge<'static> {
+fn begin(right: &Described, frozen: u64, attempt: u64, totals: Totals) -> Merge<'static> {
     let right = right.clone();
     Merge::Begin {
         right,
         frozen,
         attempt,
+        totals,
     }
 }
 
@@ -132,7 +134,7 @@ const WRONG: Value = Value::Failed(kv::Failure::WrongRange);
 #[test]
 fn a_range_takes_the_keys_of_its_right_neighbour() {
     let (mut played, _) = split();
-    let mut child = Child(1);
+    let mut child = Child(1, 3000);
     let (frozen, right, totals) = freeze(&mut child, &mut played, 2);
     assert_eq!(
         get(&mut played, CHILD, KEYS - 1),
@@ -142,16 +144,12 @@ fn a_range_takes_the_keys_of_its_right_neighbour() {
     let refused = child.run(&mut played, set(KEYS - 1, Lifetime::Forever));
     assert_eq!(Value::decode(refused), Some(WRONG));
     assert!(matches!(
-        parent(&mut played, &begin(&right, frozen, 5)),
+        parent(&mut played, &begin(&right, frozen, 5, totals)),
         Answer::Done(_)
     ));
     let parts = hand_over(&mut played, 5);
     assert_eq!(get(&mut played, PARENT, KEYS - 1), WRONG, "not yet");
-    let absorb = Merge::Absorb {
-        attempt: 5,
-        parts,
-        totals,
-    };
+    let absorb = Merge::Absorb { attempt: 5, parts };
     let Answer::Done(range) = parent(&mut played, &absorb) else {
         panic!("not absorbed")
     };
@@ -168,7 +166,7 @@ fn a_range_takes_the_keys_of_its_right_neighbour() {
         },
     );
     assert!(matches!(late, Answer::Absorbed(_)), "{late:?}");
-    let again = parent(&mut played, &begin(&right, frozen, 6));
+    let again = parent(&mut played, &begin(&right, frozen, 6, totals));
     assert!(
         matches!(again, Answer::Absorbed(_)),
         "whoever goes on with it hears so: {again:?}"
@@ -178,9 +176,9 @@ fn a_range_takes_the_keys_of_its_right_neighbour() {
 #[test]
 fn a_merge_that_was_given_up_leaves_both_as_they_were() {
     let (mut played, _) = split();
-    let mut child = Child(1);
+    let mut child = Child(1, 3000);
     let (frozen, right, totals) = freeze(&mut child, &mut played, 2);
-    parent(&mut played, &begin(&right, frozen, 5));
+    parent(&mut played, &begin(&right, frozen, 5, totals));
     let parts = hand_over(&mut played, 5);
     let decline = Merge::Decline {
         right: CHILD.0,
@@ -188,15 +186,8 @@ fn a_merge_that_was_given_up_leaves_both_as_they_were() {
     };
     assert!(matches!(parent(&mut played, &decline), Answer::Done(_)));
     let late = [
-        (
-            Merge::Absorb {
-                attempt: 5,
-                parts,
-                totals,
-            },
-            Refused::Superseded,
-        ),
-        (begin(&right, frozen, 6), Refused::Declined),
+        (Merge::Absorb { attempt: 5, parts }, Refused::Superseded),
+        (begin(&right, frozen, 6, totals), Refused::Declined),
     ];
     for (late, because) in late {
         match parent(&mut played, &late) {
@@ -215,7 +206,7 @@ fn a_merge_that_was_given_up_leaves_both_as_they_were() {
     assert_eq!(counted(&mut played), Value::Integer(BORDER as i64));
     let (again, ..) = freeze(&mut child, &mut played, 3);
     assert!(again > frozen);
-    let begun = parent(&mut played, &begin(&right, again, 7));
+    let begun = parent(&mut played, &begin(&right, again, 7, totals));
     assert!(
         matches!(begun, Answer::Done(_)),
         "another freeze, another chance: {begun:?}"
@@ -225,16 +216,12 @@ fn a_merge_that_was_given_up_leaves_both_as_they_were() {
 #[test]
 fn only_the_newest_attempt_counts_and_none_skips_a_part() {
     let (mut played, _) = split();
-    let mut child = Child(1);
+    let mut child = Child(1, 3000);
     let (frozen, right, totals) = freeze(&mut child, &mut played, 2);
-    parent(&mut played, &begin(&right, frozen, 5));
+    parent(&mut played, &begin(&right, frozen, 5, totals));
     let parts = hand_over(&mut played, 5);
-    parent(&mut played, &begin(&right, frozen, 6));
-    let absorb = |attempt, parts| Merge::Absorb {
-        attempt,
-        parts,
-        totals,
-    };
+    parent(&mut played, &begin(&right, frozen, 6, totals));
+    let absorb = |attempt, parts| Merge::Absorb { attempt, parts };
     for early in [absorb(5, parts), absorb(6, parts)] {
         let why = parent(&mut played, &early);
         assert!(
@@ -257,10 +244,10 @@ fn only_the_newest_attempt_counts_and_none_skips_a_part() {
 fn a_crash_in_the_middle_of_a_merge_loses_nothing() {
     for checkpoint_after in [0, 1, 3, 100] {
         let (mut played, _) = split();
-        let mut child = Child(1);
+        let mut child = Child(1, 3000);
         let (frozen, right, totals) = freeze(&mut child, &mut played, 2);
         let rows = exported(&mut played);
-        played.write([begin(&right, frozen, 5).encode()]);
+        played.write([begin(&right, frozen, 5, totals).encode()]);
         let mut parts = 0;
         for some in rows.chunks(200) {
             let rows = some
@@ -276,12 +263,7 @@ fn a_crash_in_the_middle_of_a_merge_loses_nothing() {
             .encode()]);
             parts += 1;
         }
-        played.write([Merge::Absorb {
-            attempt: 5,
-            parts,
-            totals,
-        }
-        .encode()]);
+        played.write([Merge::Absorb { attempt: 5, parts }.encode()]);
         played.apply_some(checkpoint_after);
         if checkpoint_after > 0 {
             played.checkpoint();
@@ -304,7 +286,7 @@ fn a_crash_in_the_middle_of_a_merge_loses_nothing() {
 #[test]
 fn a_frozen_range_is_frozen_after_a_restart() {
     let (mut played, _) = split();
-    let mut child = Child(1);
+    let mut child = Child(1, 3000);
     freeze(&mut child, &mut played, 2);
     played.checkpoint();
     let (mut played, found) = played.crash();
@@ -320,7 +302,7 @@ fn a_frozen_range_is_frozen_after_a_restart() {
 #[test]
 fn neighbours_must_be_neighbours_and_as_they_were() {
     let (mut played, _) = split();
-    let mut child = Child(1);
+    let mut child = Child(1, 3000);
     let into = PARENT.0;
     let stale = child.merge(&mut played, &Merge::Freeze { generation: 1, into });
     assert!(matches!(
@@ -330,9 +312,9 @@ fn neighbours_must_be_neighbours_and_as_they_were() {
             ..
         }
     ));
-    let (frozen, mut right, _) = freeze(&mut child, &mut played, 2);
+    let (frozen, mut right, totals) = freeze(&mut child, &mut played, 2);
     right.0.start = Bytes::from_static(b"elsewhere");
-    let far = parent(&mut played, &begin(&right, frozen, 5));
+    let far = parent(&mut played, &begin(&right, frozen, 5, totals));
     assert!(matches!(
         far,
         Answer::Refused {
@@ -378,19 +360,14 @@ fn a_crash_after_a_merge_and_a_split_loses_nothing() {
     let (attempt, number, parts) = (5, 0, 1);
     let rows = vec![(Slice(&row), Slice(&value))];
     played.write([
-        begin(&ranges[1], 1, attempt).encode(),
+        begin(&ranges[1], 1, attempt, totals).encode(),
         Merge::Rows {
             attempt,
             number,
             rows,
         }
         .encode(),
-        Merge::Absorb {
-            attempt,
-            parts,
-            totals,
-        }
-        .encode(),
+        Merge::Absorb { attempt, parts }.encode(),
         split_at(2, 3),
     ]);
     let (_, children) = played.apply();
@@ -401,4 +378,72 @@ fn a_crash_after_a_merge_and_a_split_loses_nothing() {
     let child = children.iter().find(|child| child.group == CHILD);
     played.open(child.expect("it is made again"));
     assert_eq!(get(&mut played, CHILD, 2), Value::Integer(1));
+}
+
+#[test]
+fn a_merge_that_has_begun_needs_no_space_to_end() {
+    let (mut played, _) = split();
+    let (frozen, right, totals) = freeze(&mut Child(1, 3000), &mut played, 2);
+    let grows = |step: Merge<'_>| played.machine.growth(&step.encode()) > 0;
+    let (into, decline) = (PARENT.0, right.group.0);
+    assert!(grows(Merge::Freeze { generation: 2, into }) && grows(begin(&right, frozen, 5, totals)));
+    assert!(!grows(Merge::Freeze { generation: 0, into }));
+    assert!(!grows(Merge::Thaw { frozen }));
+    let right = decline;
+    assert!(!grows(Merge::Decline { right, frozen }));
+}
+
+#[test]
+fn a_part_is_no_larger_than_a_write_of_the_largest_value() {
+    let (mut played, _) = split();
+    let mut child = Child(1, 3000);
+    let value = vec![7; (1 << 20) - 100_000];
+    for at in [KEYS, KEYS + 1] {
+        let key = key(at);
+        let (key, value) = (Slice(key.as_bytes()), Slice(&value));
+        child.run(&mut played, kv::Command::Put { key, value }.encode());
+    }
+    freeze(&mut child, &mut played, 2);
+    let query = Export { from: Slice(b"") }.encode();
+    let Queried::Answer(first) = played.machine.query(CHILD, &query, Stamp(0)) else {
+        panic!("no clock is asked for")
+    };
+    assert!(first.len() <= 1 << 20, "{}", first.len());
+    assert_eq!(exported(&mut played).len(), KEYS + 2 - BORDER);
+}
+
+#[test]
+fn a_clock_that_is_late_does_not_jump_while_the_range_is_frozen() {
+    let (mut played, _) = split();
+    let right = Stamp(3_600_000);
+    played.machine.stamp(CHILD, Stamp(0));
+    freeze(&mut Child(1, 3000), &mut played, 2);
+    let before = played.machine.stamp(CHILD, Stamp(0));
+    let wall = &played.machine.watch.expiries.wall;
+    wall.believe(Instant(0), right.0.cast_signed(), 5000);
+    played.machine.tell_time(Instant(0));
+    assert_eq!(played.machine.stamp(CHILD, right), before);
+}
+
+#[test]
+fn ranges_whose_clocks_are_far_apart_do_not_merge() {
+    let (mut played, _) = split();
+    let (frozen, right, totals) = freeze(&mut Child(1, 60_000), &mut played, 2);
+    let answer = parent(&mut played, &begin(&right, frozen, 5, totals));
+    let why = Refused::Clocks;
+    let range = Described(played.machine.groups[&PARENT].range.clone());
+    assert_eq!(answer, Answer::Refused { why, range });
+    assert!(totals.agrees_with(Stamp(64_000)) && !totals.agrees_with(Stamp(66_000)));
+    let without_deadlines = Totals::of(&BTreeMap::<Bytes, Bytes>::new());
+    assert!(without_deadlines.agrees_with(Stamp(66_000)));
+}
+
+#[test]
+fn time_goes_on_from_the_later_clock() {
+    let (mut played, _) = split();
+    let (frozen, right, totals) = freeze(&mut Child(1, 6000), &mut played, 2);
+    parent(&mut played, &begin(&right, frozen, 5, totals));
+    let parts = hand_over(&mut played, 5);
+    parent(&mut played, &Merge::Absorb { attempt: 5, parts });
+    assert_eq!(played.machine.stamp(PARENT, Stamp(0)), Stamp(6000));
 }

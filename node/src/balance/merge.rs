@@ -36,8 +36,10 @@ impl Cold {
         }
         let due = self.0.iter().filter(|(_, (_, since))| now >= *since + COLD);
         let size = |(left, (right, _)): &(&u64, &(u64, Instant))| bytes(picture, **left, *right);
-        let (left, (right, _)) = due.min_by_key(size)?;
-        Some(merge(picture, *left, *right))
+        let (&left, &(right, _)) = due.min_by_key(size)?;
+        // Each attempt holds up the keys of the right one: if this one fails, the next is not made soon.
+        self.0.insert(left, (right, now));
+        Some(merge(picture, left, right))
     }
 }
 
@@ -115,6 +117,15 @@ mod tests {
         picture.ranges.get_mut(&9).expect("a range").requests = 0;
         let again = cold.next(&picture, begun + COLD).map(|due| due.group.0);
         assert_ne!(again, Some(9), "it was used a moment ago");
+    }
+
+    #[test]
+    fn a_merge_that_failed_is_not_tried_again_at_once() {
+        let (mut cold, begun, picture) = (Cold::default(), Instant::now(), small(30));
+        cold.next(&picture, begun);
+        let first = cold.next(&picture, begun + COLD).expect("it is time");
+        let second = cold.next(&picture, begun + COLD).expect("others are due, too");
+        assert_ne!(first.group, second.group);
     }
 
     #[test]

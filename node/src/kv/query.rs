@@ -66,7 +66,8 @@ pub enum Query<'a> {
         /// The keys.
         keys: Vec<Slice<'a>>,
     },
-    /// `Count` of a group that serves exactly this span: otherwise `WrongRange`.
+    /// `Count` of a group that serves exactly this span. One that serves more answers `AnswerTooLong`: `Weigh` counts a part of it.
+    /// Otherwise `WrongRange`.
     CountSpan {
         /// First key, included.
         start: Slice<'a>,
@@ -154,6 +155,12 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
     }
     let answer = match (Query::decode(query), Look::decode(query)) {
         (Ok(query), _) if span.holds_query(&query) => reader.answer(&query, &counters),
+        // The span was a range before a merge. No other range has its keys, so `WrongRange` would be asked about for ever.
+        (Ok(Query::CountSpan { start, end }), _)
+            if span.contains(start.0) && span.covers(Span::new(start, end)) =>
+        {
+            Ok(answer::failed(Failure::AnswerTooLong))
+        }
         (_, Ok(look)) if look.keys.first().is_none_or(|key| span.contains(key.0)) => reader.look(&look),
         (Err(Undecodable), Err(Undecodable)) => Ok(answer::failed(Failure::Undecodable)),
         _ => Ok(answer::failed(Failure::WrongRange)),
@@ -257,7 +264,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
             },
             Query::Scan(scan) => answer::page(&self.scan(scan)?),
             Query::Count | Query::CountSpan { .. } => {
-                match split::left_to_count(self.state, counters, self.bounds.counted) {
+                match split::left_to_count(self.state, counters, self.span, self.bounds.counted) {
                     Some(left) => answer::integer((counters.keys + left).cast_signed()),
                     None => answer::failed(Failure::AnswerTooLong),
                 }

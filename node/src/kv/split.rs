@@ -16,8 +16,12 @@ use super::record::Record;
 use super::span::Span;
 use super::state::{Counters, State, deadline_row, user_key, user_row, user_rows};
 use bytes::Bytes;
+use multiraft::Stamp;
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
+
+/// By so much a merge may shorten the life of a key.
+const CLOCKS_APART_MS_MAX: u64 = 5000;
 
 /// What a child begins with.
 #[derive(Clone, Debug)]
@@ -58,12 +62,18 @@ pub fn rows_of(span: Span<'_>) -> [(Bytes, Bytes); 2] {
 }
 
 /// Keys that `counters` does not count yet; None: more than `most`.
-pub(super) fn left_to_count<S: State + ?Sized>(state: &S, counters: &Counters, most: usize) -> Option<u64> {
+pub(super) fn left_to_count<S: State + ?Sized>(
+    state: &S,
+    counters: &Counters,
+    span: Span<'_>,
+    most: usize,
+) -> Option<u64> {
     let Some(from) = &counters.uncounted else {
         return Some(0);
     };
     let (start, mut keys) = (user_row(from), 0);
-    state.scan_heads(Bound::Included(&start), user_rows().1, &mut |_, _, _| {
+    let [(_, end), _] = rows_of(span); // behind it there may be rows of a neighbour that the range is about to absorb
+    state.scan_heads(Bound::Included(&start), Bound::Excluded(&end), &mut |_, _, _| {
         keys += 1;
         match keys > most {
             true => ControlFlow::Break(()),
@@ -140,22 +150,26 @@ pub struct Totals {
     clock: u64,
     version: u64,
     answers_until: u64,
+    /// Something in it waits for its clock.
+    has_deadlines: bool,
 }
 
 impl Totals {
     /// As of now.
     pub fn of<S: State + ?Sized>(state: &S) -> Totals {
-        let Counters {
-            clock,
-            version,
-            answers_until,
-            ..
-        } = Counters::load(state);
+        let counters = Counters::load(state);
         Totals {
-            clock,
-            version,
-            answers_until,
+            clock: counters.clock,
+            version: counters.version,
+            answers_until: counters.answers_until,
+            has_deadlines: counters.next_stamp_due().is_some(),
         }
+    }
+
+    /// Whether a range whose time is `stamp` may take these keys. The later clock counts for all keys then, and those that went by the
+    /// other one end early by the difference. The taker may get keys with deadlines at any time, so it never takes a clock far ahead.
+    pub fn agrees_with(&self, stamp: Stamp) -> bool {
+        self.clock.abs_diff(stamp.0) <= CLOCKS_APART_MS_MAX || (self.clock < stamp.0 && !self.has_deadlines)
     }
 }
 

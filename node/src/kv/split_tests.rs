@@ -163,3 +163,14 @@ fn a_deadline_from_before_a_split_ends_no_key_after_a_merge() {
     left.keep_up(3);
     check(&mut left, &BTreeMap::from([(5, u64::MAX)]), 100);
 }
+
+#[test]
+fn rows_of_a_neighbour_that_are_still_coming_are_not_counted() {
+    let mut left = whole();
+    for key in [[1], [5]] {
+        left.run(1, &set(&key, Lifetime::Forever));
+    }
+    let (right, row) = (left.split([4]), user_row(&[5]));
+    left.rows.insert(row.clone(), right.rows[&row].clone());
+    assert_eq!(left.count(1), Some(Answer::Integer(1)));
+}

@@ -664,8 +664,16 @@ fn counts_and_flushes_of_a_span_are_for_the_group_that_has_it() {
         end: end.map(Slice),
     };
     assert_eq!(asked(&rows, span, &count(b"b", Some(b"k"))), Answer::Integer(3));
-    for (start, end) in [(&b"b"[..], None), (b"b", Some(&b"j"[..])), (b"c", Some(b"k"))] {
+    for (start, end) in [(&b"b"[..], None), (b"a", Some(&b"k"[..])), (b"k", Some(b"k"))] {
         assert_eq!(asked(&rows, span, &count(start, end)), WRONG);
+    }
+    for (start, end) in [(b"b", b"j"), (b"c", b"k")] {
+        let merged = asked(&rows, span, &count(start, Some(end)));
+        assert_eq!(
+            merged,
+            Answer::Failed(Failure::AnswerTooLong),
+            "no other range has them"
+        );
     }
     let mut flush = |start: &'static [u8], end: Option<&'static [u8]>| {
         let command = Command::FlushSpan {

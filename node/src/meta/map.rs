@@ -9,7 +9,8 @@ use crate::descriptor::RangeDescriptor;
 use crate::kv::State;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId};
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
 
 /// What became of one reported descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,6 +145,22 @@ pub(super) fn end<S: State + ?Sized>(state: &mut S, ledger: &mut Ledger, group: 
         row: None,
     };
     put_group(state, group, &over);
+}
+
+/// For every group that was ever reported, the generation below which it is not heard any more; None: it was merged away.
+pub(crate) fn generations<S: State + ?Sized>(state: &S) -> BTreeMap<u64, Option<u64>> {
+    let (mut found, first) = (BTreeMap::new(), rows::single(Table::Groups));
+    rows::scan(
+        state,
+        Table::Groups,
+        Bound::Included(&first),
+        |key, row: GroupRow| {
+            let id = u64::from_be_bytes(*key.last_chunk().expect("these rows are numbered"));
+            found.insert(id, (row.generation != u64::MAX).then_some(row.generation));
+            ControlFlow::Continue(())
+        },
+    );
+    found
 }
 
 /// Compares with what is known of the same group: the row to write, or why there is none to write.

@@ -38,6 +38,7 @@ pub use command::{Command, Reported};
 pub use due::Due;
 pub use evaluate::evaluate;
 pub use ids::Ids;
+pub(crate) use map::generations;
 pub use query::Query;
 pub use record::{
     Addresses, Ending, JournalEntry, JournalKind, Member, NodeRecord, NodeState, Operation, OperationKind,

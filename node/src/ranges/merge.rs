@@ -6,7 +6,7 @@
 
 use crate::kv::answer::is_wrong_range;
 use crate::kv::{Query, Slice};
-use crate::merge::{Answer, Export, Merge, Refused};
+use crate::merge::{Answer, Export, MERGED_BYTES_MAX, Merge, Refused};
 use crate::meta::MetaClient;
 use crate::meta::encoding::Described;
 use crate::service::{Kind, Request, Service, Target, ask};
@@ -20,6 +20,8 @@ use tokio::time::MissedTickBehavior;
 
 /// How long each step may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// A range may have grown since it was weighed, and the answers that it keeps are not weighed at all.
+const HANDED_BYTES_MAX: u64 = 2 * MERGED_BYTES_MAX;
 /// How often to look for ranges that were merged away.
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -155,14 +157,20 @@ impl Merger {
             right: frozen.range.clone(),
             frozen: frozen.at,
             attempt,
+            totals: frozen.totals,
         };
         if self.taken(into, &begin).await? {
             return Ok(()); // whoever led the range before has done it
         }
-        let (mut parts, mut from) = (0, Some(Vec::new()));
+        let (mut parts, mut bytes, mut from) = (0, 0, Some(Vec::new()));
         while let Some(start) = from {
             let query = Export { from: Slice(&start) }.encode();
             let answer = self.ask(right, Kind::Read, query).await?;
+            bytes += answer.len() as u64;
+            if bytes > HANDED_BYTES_MAX {
+                let most = MERGED_BYTES_MAX >> 20;
+                return Err(format!("it holds more than the {most} MiB that are merged").into());
+            }
             let (rows, next) = match Answer::decode(&answer) {
                 Some(Answer::Rows { rows, next }) => (rows, next),
                 other => return Err(other.map_or_else(not_understood, unexpected).into()),
@@ -176,11 +184,7 @@ impl Merger {
             self.taken(into, &part).await?;
             (parts, from) = (parts + 1, next);
         }
-        let absorb = Merge::Absorb {
-            attempt,
-            parts,
-            totals: frozen.totals,
-        };
+        let absorb = Merge::Absorb { attempt, parts };
         self.taken(into, &absorb).await.map(drop)
     }
 
@@ -273,5 +277,79 @@ impl Remover {
             group,
             lowest: ReplicaId(u64::MAX),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::descriptor::RangeDescriptor;
+    use crate::kv::split::Totals;
+    use crate::service::RangeRoute;
+    use multiraft::Ticket;
+    use std::collections::BTreeMap;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    const RIGHT: GroupId = GroupId(3);
+
+    fn range() -> Described {
+        Described(RangeDescriptor {
+            group: RIGHT,
+            start: Bytes::new(),
+            end: None,
+            generation: 1,
+            replicas: BTreeMap::from([(ReplicaId(1), NodeId(1))]),
+        })
+    }
+
+    /// Agrees to everything, and the right range has so many parts of 1 MiB left.
+    struct Large(AtomicU64);
+
+    impl Service for Large {
+        fn submit(&self, request: Request, ticket: Ticket) {
+            let answer = match request.target {
+                Target::Group(GroupId::META) => crate::meta::Answer::Block { first: 9, end: 10 }.encode(),
+                Target::Group(RIGHT) => Answer::Rows {
+                    rows: vec![(vec![0; 1 << 10], Vec::new()); 1 << 10],
+                    next: (self.0.fetch_sub(1, Ordering::Relaxed) > 1).then(Vec::new),
+                }
+                .encode(),
+                _ => Answer::Done(range()).encode(),
+            };
+            ticket.answer(Outcome::Answered(answer));
+        }
+
+        fn group_of(&self, _key: &[u8]) -> GroupId {
+            RIGHT
+        }
+
+        fn ranges(&self) -> Vec<RangeRoute> {
+            Vec::new()
+        }
+
+        fn layout(&self) -> u64 {
+            0
+        }
+    }
+
+    #[tokio::test]
+    async fn a_range_that_turns_out_too_large_is_not_handed_over_to_its_end() {
+        let service: Arc<dyn Service> = Arc::new(Large(AtomicU64::new(70)));
+        let merger = Merger {
+            node: NodeId(1),
+            client: MetaClient::new(service.clone(), TIMEOUT),
+            service,
+            timeout: TIMEOUT,
+        };
+        let frozen = Frozen {
+            at: 1,
+            range: range(),
+            totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
+        };
+        let handed = merger.hand_over(RIGHT, GroupId(2), &frozen).await;
+        assert!(
+            matches!(&handed, Err(Stopped::Failed(why)) if why.contains("32 MiB")),
+            "{handed:?}"
+        );
     }
 }

@@ -207,6 +207,7 @@ impl Replicator {
                 let bytes = self.loads.rates().get(&group).and_then(|load| load.bytes);
                 let generation = self.view.of(group)?.generation;
                 let done = match bytes {
+                    None if frozen.is_none() => return Some(false), // it is being counted, as after a split
                     Some(bytes) if bytes > MERGED_BYTES_MAX && frozen.is_none() => {
                         let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
                         let why = format!("it holds {holds} MiB, and no more than {most} are merged");

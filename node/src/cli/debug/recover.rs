@@ -83,6 +83,9 @@ pub(in crate::cli) struct PlanArguments {
     /// Nodes that are lost for good; without it, all members of ranges that there is no file of.
     #[arg(long, value_delimiter = ',', value_name = "ID,...")]
     lost: Option<Vec<u64>>,
+    /// Give up ranges that were merged away though no range that is left has their keys. Their replicas are deleted at the next start.
+    #[arg(long)]
+    drop_merged: bool,
     /// How keys are written.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
@@ -113,11 +116,34 @@ pub(super) fn run(command: &RecoverCommand, output: Format) -> Result<(), Failur
             let infos = infos.collect::<Result<Vec<Info>, Failure>>()?;
             let lost = arguments.lost.as_ref().map(|lost| lost.iter().copied().collect());
             let plan = plan::plan(&infos, lost)?;
+            if !arguments.drop_merged {
+                check_merged(&plan)?;
+            }
             output::print(&render_plan(&plan, arguments.key_format, output));
             Ok(())
         }
         RecoverCommand::Apply(arguments) => apply(arguments, output),
     }
+}
+
+/// Nodes delete what the meta group knows as merged away: here, the last copy of some keys.
+fn check_merged(plan: &Plan) -> Result<(), Failure> {
+    let merged = ranges_that_are(plan, Verdict::MergedAway);
+    if merged.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "ranges {} were merged away, and no replica that is left of their neighbours has their keys: a start deletes the last copy",
+        merged.join(", ")
+    );
+    Err(Failure::new(Code::Conflict, message).hint(
+        "collect on all nodes that are left. If that was done, copy their data directories; --drop-merged goes on without these keys",
+    ))
+}
+
+fn ranges_that_are(plan: &Plan, verdict: Verdict) -> Vec<String> {
+    let items = plan.items.iter().filter(|item| item.verdict == verdict);
+    items.map(|item| item.id.to_string()).collect()
 }
 
 /// As JSON, with its kind.
@@ -294,6 +320,7 @@ fn row(item: &Item, keys: KeyFormat) -> Vec<String> {
         Verdict::Recovered => "lost its majority",
         Verdict::Gone => "gone",
         Verdict::Outdated => "outdated",
+        Verdict::MergedAway => "merged away",
     };
     let mut row = vec![
         item.id.to_string(),
@@ -327,13 +354,10 @@ fn show_place(place: Place) -> String {
 
 /// What follows from the table, in words.
 fn remarks(plan: &Plan, keys: KeyFormat) -> Vec<String> {
-    let of = |verdict: Verdict| {
-        let items = plan.items.iter().filter(|item| item.verdict == verdict);
-        items.map(|item| item.id.to_string()).collect::<Vec<_>>()
-    };
+    let of = |verdict| ranges_that_are(plan, verdict);
     let (lost, gone, outdated) = (of(Verdict::Recovered), of(Verdict::Gone), of(Verdict::Outdated));
     let mut text = vec![String::new()];
-    if lost.is_empty() && gone.is_empty() && outdated.is_empty() {
+    if plan.items.iter().all(|item| item.verdict == Verdict::Works) {
         text.push("Every range has its majority: there is nothing to do.".to_owned());
     }
     if !lost.is_empty() {
@@ -358,10 +382,14 @@ fn remarks(plan: &Plan, keys: KeyFormat) -> Vec<String> {
     }
     if !outdated.is_empty() {
         text.push(format!(
-            "Ranges {} are left as they are: their newest replica is from before a split, and newer ranges have some of its keys.",
+            "Ranges {} are left as they are: their newest replica is from before a split or merge, and newer ranges have some of its keys.",
             outdated.join(", ")
         ));
     }
+    text.extend(plan.items.iter().filter_map(|item| {
+        let (id, cut) = (item.id, item.survivor.as_ref()?.cut?);
+        Some(format!("Range {id} drops its entries from {cut} on: they were never committed, and belong to a merge that was given up."))
+    }));
     for item in plan.items.iter().filter(|item| !item.unborn.is_empty()) {
         let parts: Vec<String> = item.unborn.iter().map(u64::to_string).collect();
         text.push(format!(

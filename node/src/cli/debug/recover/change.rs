@@ -11,9 +11,9 @@ use multiraft::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The new membership is written so often: each time, the range's generation goes on by one. The replica may have missed some, and the
-/// meta group and the other nodes heed no range of an older generation than they know.
-const GENERATIONS: usize = 8;
+/// The new membership is written so often, and once more for each generation that the meta group is ahead: each time, the range's generation
+/// goes on by one. The replica may have missed some, and the meta group and the other nodes heed no range of an older one than they know.
+const GENERATIONS: u64 = 8;
 
 /// A replica on this node, and what becomes of it.
 #[derive(Debug)]
@@ -125,18 +125,19 @@ fn lead(found: &RestoredGroup, survivor: &Survivor) -> Change {
     let restored = &found.restored;
     let last = last(restored);
     let alone = alone(survivor);
-    let members = std::iter::repeat_n(Payload::Membership(Box::new(alone.clone())), GENERATIONS);
+    let members = (0..GENERATIONS + survivor.behind).map(|_| Payload::Membership(Box::new(alone.clone())));
+    let first = survivor.cut.map_or(last.index.next(), Index);
     let ids = (found.group == GroupId::META).then(|| skip_ids(NodeId(survivor.node)));
     Change {
         group: found.group,
         replica: found.replica,
         fate: Fate::Leads {
-            commits: last.index.0 - restored.commit.0,
+            commits: first.0.saturating_sub(restored.commit.0 + 1),
         },
         is_done: *in_force(restored) == alone && last.term.0 >= survivor.term,
         op: Op::Append(Append {
             hard_state: promise(survivor),
-            first: last.index.next(),
+            first,
             payloads: ids.into_iter().chain(members).collect(),
             commit: restored.commit,
         }),

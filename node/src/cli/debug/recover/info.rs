@@ -5,11 +5,13 @@ use crate::cli::debug::failure;
 use crate::cli::output::json_bytes;
 use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
-use crate::merge::{Merge, is_merge};
-use crate::meta::encoding::Described;
+use crate::merge::is_merge;
+use crate::merge::steps::{BEHIND, FROZEN, Frozen, Merging, Neighbour};
+use crate::meta;
 use crate::options::values::{hex, unhex};
 use crate::split::{NewRange, Split, is_split};
-use multiraft::{EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup};
+use bytes::Bytes;
+use multiraft::{Entry, EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup, Stamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +19,6 @@ use store_redb::Offline;
 
 /// The row by which a replica knows that it is barred (`apply/audits.rs`).
 const BARRED: &[u8] = &[0x00, 0x02];
-/// The row that names a neighbour whose rows come (`apply/merges.rs`).
-const TAKING: &[u8] = &[0x00, 0x05];
 
 /// A node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +56,21 @@ pub(super) struct Replica {
     pub(super) range: Option<Range>,
     /// Ranges that its log splits off, and that begin to exist on this node when that is applied.
     pub(super) unborn: Vec<Unborn>,
+    /// Neighbours that its log absorbs behind the last checkpoint.
+    pub(super) absorbs: Vec<Absorb>,
+    /// Of the meta group: the newest generation that it knows of each range; None: that was merged away.
+    pub(super) generations: BTreeMap<u64, Option<u64>>,
+}
+
+/// An entry by which a range takes the keys of its right neighbour.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Absorb {
+    pub(super) index: u64,
+    /// The range before it.
+    pub(super) left: Range,
+    /// The neighbour, and what it was when it froze.
+    pub(super) id: u64,
+    pub(super) right: Range,
 }
 
 /// An entry of a log. The one that is further by Raft's rule is greater.
@@ -165,13 +180,22 @@ impl Info {
                 ..Replica::of(found)
             };
             if item.has_state {
-                let Unrolled { range, parts, .. } = Unrolled::of(offline, found)?;
+                let Unrolled {
+                    range,
+                    parts,
+                    absorbs,
+                    ..
+                } = Unrolled::of(offline, found)?;
                 let unborn = parts.iter().filter(|new| may_come(new)).map(|new| Unborn {
                     id: new.range.group.0,
                     range: Range::of(&new.range),
                 });
                 item.unborn = unborn.collect();
                 item.range = Some(Range::of(&range));
+                item.absorbs = absorbs;
+                if found.group == GroupId::META {
+                    item.generations = generations(offline, &found.restored)?;
+                }
             }
             items.push(item);
         }
@@ -204,6 +228,8 @@ impl Replica {
             is_barred: false,
             range: None,
             unborn: Vec::new(),
+            absorbs: Vec::new(),
+            generations: BTreeMap::new(),
         }
     }
 }
@@ -236,14 +262,34 @@ pub(super) fn has_state(found: &RestoredGroup) -> bool {
     !found.descriptor.is_empty()
 }
 
+/// The entries that a start applies, if all of the log counts.
+fn unapplied(restored: &Restored) -> impl Iterator<Item = &Entry> {
+    let entries = restored.entries.iter();
+    entries.filter(|entry| entry.id.index > restored.applied)
+}
+
+/// What the meta group knows of generations once its whole log is applied.
+fn generations(offline: &Offline, restored: &Restored) -> Result<BTreeMap<u64, Option<u64>>, Failure> {
+    let mut rows = offline.rows(GroupId::META, (&[], None)).map_err(failure)?;
+    let mut applier = meta::Applier::begin(&mut rows);
+    for entry in unapplied(restored) {
+        if let Payload::Command(stamp, payload) = &entry.payload {
+            applier.command(*stamp, payload);
+        }
+    }
+    applier.finish();
+    Ok(meta::generations(&rows))
+}
+
 /// A range while its log is applied, as far as its keys go: as `apply.rs` does it.
 struct Unrolled<'a> {
     range: RangeDescriptor,
     members: &'a Membership,
-    /// Its right neighbour, whose rows come.
-    taking: Option<RangeDescriptor>,
+    /// The rows by which merges are decided.
+    rows: BTreeMap<Bytes, Bytes>,
     /// What is split off it.
     parts: Vec<NewRange>,
+    absorbs: Vec<Absorb>,
 }
 
 impl<'a> Unrolled<'a> {
@@ -252,55 +298,54 @@ impl<'a> Unrolled<'a> {
         let restored = &found.restored;
         let range = RangeDescriptor::decode(&found.descriptor);
         let range = range.map_err(|error| Failure::new(Code::Corruption, error.to_string()))?;
-        let taking = offline.value(found.group, TAKING).map_err(failure)?;
         let mut unrolled = Unrolled {
             range,
             members: membership_at(restored, restored.applied),
-            taking: taking.and_then(|row| neighbour(&row)),
+            rows: offline
+                .rows(found.group, (FROZEN, Some(BEHIND)))
+                .map_err(failure)?,
             parts: Vec::new(),
+            absorbs: Vec::new(),
         };
-        let again = restored.entries.iter();
-        for entry in again.filter(|entry| entry.id.index > restored.applied) {
+        for entry in unapplied(restored) {
             match &entry.payload {
                 Payload::Membership(membership) => {
                     unrolled.members = membership;
                     unrolled.range.replicas.clone_from(&membership.nodes);
-                    unrolled.range.generation += 1;
+                    unrolled.range.generation += u64::from(!unrolled.is_frozen());
                 }
-                Payload::Command(_, payload) if found.group != GroupId::META => unrolled.command(payload),
+                Payload::Command(stamp, payload) if found.group != GroupId::META => {
+                    unrolled.command(entry.id.index.0, *stamp, payload);
+                }
                 Payload::Command(..) | Payload::Noop(_) => {}
             }
         }
         Ok(unrolled)
     }
 
-    fn command(&mut self, payload: &[u8]) {
-        if is_split(payload) {
+    fn is_frozen(&self) -> bool {
+        Frozen::load(&self.rows).is_some()
+    }
+
+    fn command(&mut self, index: u64, stamp: Stamp, payload: &[u8]) {
+        if is_split(payload) && !self.is_frozen() {
             let split = Split::decode(payload);
             if let Ok((stays, others)) = split.and_then(|split| split.cut(&self.range, self.members)) {
                 self.range = stays;
                 self.parts.extend(others);
             }
         } else if is_merge(payload) {
-            match Merge::decode(payload) {
-                Ok(Merge::Begin { right, .. }) => self.taking = Some(right.0),
-                Ok(Merge::Absorb { .. }) => self.absorb(),
-                _ => {}
+            let left = Range::of(&self.range);
+            let (rows, range) = (&mut self.rows, &mut self.range);
+            let done = Merging { rows, range }.apply(index, stamp, payload);
+            if let Ok((_, Some(Neighbour::Absorbed(right)))) = done {
+                self.absorbs.push(Absorb {
+                    index,
+                    left,
+                    id: right.group.0,
+                    right: Range::of(&right),
+                });
             }
         }
     }
-
-    fn absorb(&mut self) {
-        let end = self.range.end.clone();
-        if let Some(right) = self.taking.take_if(|right| end.as_ref() == Some(&right.start)) {
-            self.range.end = right.end;
-            self.range.generation = self.range.generation.max(right.generation) + 1;
-        }
-    }
-}
-
-/// What the row says first.
-fn neighbour(row: &[u8]) -> Option<RangeDescriptor> {
-    let (right, _) = postcard::take_from_bytes::<Described>(row).ok()?;
-    Some(right.0)
 }

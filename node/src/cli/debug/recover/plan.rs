@@ -5,9 +5,13 @@
 //!
 //! **Who goes on** is the replica whose log is the furthest: the last entry's term counts first, then its index. If the lost nodes alone
 //! were a majority, they may have acknowledged writes that nobody else has; otherwise nothing is missing.
+//!
+//! **Merges** are decided in the left range's log, and others act on that: the right range thaws, the meta group forgets it. A replica that
+//! goes on may not know what was decided, so its log is held against theirs.
 
-use super::info::{Info, Key, Members, Place, Range, Replica};
+use super::info::{Absorb, Info, Key, Members, Place, Range, Replica};
 use crate::exit::{Code, Failure};
+use multiraft::GroupId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +73,8 @@ pub(super) enum Verdict {
     Gone,
     /// It lost its majority, and what is left of it is so old that newer ranges have some of its keys.
     Outdated,
+    /// The meta group knows that it was merged away, and its replicas end. But no range that is left has its keys.
+    MergedAway,
 }
 
 /// The replica that goes on.
@@ -77,8 +83,12 @@ pub(super) enum Verdict {
 pub(super) struct Survivor {
     pub(super) node: u64,
     pub(super) replica: u64,
-    /// The end of its log. All of it counts from now on.
+    /// The end of its log. All of it counts from now on, up to `cut`.
     pub(super) last: Place,
+    /// The entries from this one on are dropped: it would absorb a neighbour that went on by itself.
+    pub(super) cut: Option<u64>,
+    /// By so many generations it is behind what the meta group knows of the range.
+    pub(super) behind: u64,
     /// The last entry that is known to have been committed.
     pub(super) commit: u64,
     /// The lost nodes may have acknowledged writes that nobody else has.
@@ -121,7 +131,21 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>) -> Result<Plan, 
     for item in &mut items {
         item.unborn.retain(|id| !ranges.contains(id)); // else it is judged itself
     }
+    survey.cut_declined(&mut items);
+    let generations = survey.generations();
+    let merged = leave_out_merged(&mut items, &generations);
     leave_out_outdated(&mut items);
+    let gaps = gaps(&items, infos);
+    // Where other ranges have its keys, it is only what a merge left behind.
+    for (at, verdict) in merged {
+        if !gaps
+            .iter()
+            .any(|gap| items[at].range.as_ref().is_some_and(|range| gap.touches(range)))
+        {
+            items[at].verdict = verdict;
+        }
+    }
+    items.iter_mut().for_each(|item| item.catch_up(&generations));
     let nodes = survey.infos.values().map(|info| Seen {
         node: info.node,
         file: info.file.clone(),
@@ -129,7 +153,7 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>) -> Result<Plan, 
     });
     Ok(Plan {
         cluster: infos[0].cluster.clone(),
-        gaps: survey.is_complete().then(|| gaps(&items, infos)),
+        gaps: survey.is_complete().then_some(gaps),
         nodes: nodes.collect(),
         lost: survey.lost,
         items,
@@ -187,6 +211,40 @@ impl<'a> Survey<'a> {
     fn replicas(&self, id: u64) -> impl Iterator<Item = (u64, &'a Replica)> {
         let infos = self.infos.values();
         infos.filter_map(move |info| Some((info.node, info.items.iter().find(|replica| replica.id == id)?)))
+    }
+
+    /// What the meta group knows of generations, by its replica that is the furthest.
+    fn generations(&self) -> Generations {
+        let all = self.replicas(GroupId::META.0).map(|(_, found)| found);
+        let able = all.filter(|found| found.has_state && !found.is_barred);
+        let furthest = able.max_by_key(|found| found.last);
+        furthest
+            .map(|found| found.generations.clone())
+            .unwrap_or_default()
+    }
+
+    /// A leader that was cut off may have an `Absorb` in its log in whose place the others committed a `Decline`. If that counted, keys would
+    /// have two owners, and what the neighbour took since it thawed would be lost.
+    fn cut_declined(&self, items: &mut [Item]) {
+        let ranges: Vec<(u64, Range)> = items
+            .iter()
+            .filter_map(|item| Some((item.id, item.range.clone()?)))
+            .collect();
+        for item in items {
+            let Some(survivor) = &mut item.survivor else {
+                continue;
+            };
+            let chosen = self.replicas(item.id).filter(|(node, _)| *node == survivor.node);
+            let mut absorbs = chosen.flat_map(|(_, found)| &found.absorbs);
+            let went_on = |absorb: &Absorb| {
+                let mut others = ranges.iter().filter(|(id, _)| *id != item.id);
+                others.any(|(id, range)| has_thawed(absorb, *id, range))
+            };
+            if let Some(absorb) = absorbs.find(|absorb| absorb.index > survivor.commit && went_on(absorb)) {
+                survivor.cut = Some(absorb.index);
+                item.range = Some(absorb.left.clone());
+            }
+        }
     }
 
     fn judge(&self, id: u64) -> Result<Item, Failure> {
@@ -274,6 +332,8 @@ impl<'a> Survey<'a> {
             node,
             replica: chosen.replica,
             last: chosen.last,
+            cut: None,
+            behind: 0,
             commit: commits.max().unwrap_or_default().min(chosen.last.index),
             may_miss_writes: self.could_commit_alone(id, &chosen.members),
             term: terms.max().unwrap_or_default() + TERMS,
@@ -307,6 +367,58 @@ impl<'a> Survey<'a> {
         let ends = highest.into_iter();
         ends.map(|(node, replica)| End { node, replica }).collect()
     }
+}
+
+/// By range; None: it was merged away.
+type Generations = BTreeMap<u64, Option<u64>>;
+
+impl Item {
+    /// A replica that missed a merge may be any number of generations behind: the range took one above its neighbour's.
+    fn catch_up(&mut self, generations: &Generations) {
+        let known = generations.get(&self.id).copied().flatten();
+        if let (Some(survivor), Some(range), Some(known)) = (&mut self.survivor, &self.range, known) {
+            survivor.behind = known.saturating_sub(range.generation);
+        }
+    }
+}
+
+impl Gap {
+    fn touches(&self, range: &Range) -> bool {
+        let Gap { start, end } = self.clone();
+        let generation = 0;
+        overlap(
+            &Range {
+                start,
+                end,
+                generation,
+            },
+            range,
+        )
+    }
+}
+
+/// Whether this range shows that the neighbour thawed. A frozen range keeps its generation, and what is split off the left one after it
+/// absorbed has a higher one than that took.
+fn has_thawed(absorb: &Absorb, id: u64, range: &Range) -> bool {
+    let is_its_part = overlap(range, &absorb.right) && range.generation <= absorb.left.generation + 1;
+    range.generation > absorb.right.generation && (id == absorb.id || is_its_part)
+}
+
+/// A range that the meta group knows as merged away never serves again. Returns where these stand, and what to say of each if other ranges
+/// have its keys.
+fn leave_out_merged(items: &mut [Item], generations: &Generations) -> Vec<(usize, Verdict)> {
+    let mut merged = Vec::new();
+    for (at, item) in items.iter_mut().enumerate() {
+        if generations.get(&item.id) == Some(&None) {
+            let harmless = match item.verdict {
+                Verdict::Recovered => Verdict::Outdated,
+                other => other,
+            };
+            merged.push((at, harmless));
+            (item.verdict, item.survivor) = (Verdict::MergedAway, None);
+        }
+    }
+    merged
 }
 
 fn majority(voters: &BTreeSet<u64>) -> usize {

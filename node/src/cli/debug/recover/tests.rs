@@ -3,9 +3,17 @@
 use super::*;
 use crate::cluster::cluster_file::Founding;
 use crate::cluster::placement::Placement;
+use crate::descriptor::RangeDescriptor;
+use crate::kv::Slice;
+use crate::kv::split::Totals;
+use crate::merge::Merge;
+use crate::meta::encoding::Described;
+use crate::meta::{Addresses, Command, Member};
+use crate::split::{Part, Split};
+use bytes::Bytes;
 use multiraft::{
-    Completion, CompletionSink, GroupWrite, HardState, Index, Life, LogBatch, RaftStorage, ReplicaId, Term,
-    WriteId,
+    Completion, CompletionSink, Entry, EntryId, GroupWrite, HardState, Index, Life, LogBatch, Payload,
+    RaftStorage, ReplicaId, Stamp, Term, WriteId,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -136,4 +144,96 @@ fn what_is_written_is_read_and_other_files_are_named() {
     assert!(text.contains("Nodes 2, 3 must never be started again"), "{text}");
     let bytes = Key(b"\x00\xff".to_vec());
     assert_eq!(Key::try_from(Value::from(bytes.clone())), Ok(bytes));
+}
+
+impl Left {
+    /// What `collect` says of a group after these commands were added to its log.
+    fn after(&self, group: GroupId, commands: Vec<Bytes>) -> info::Replica {
+        let of = |info: Info| info.items.into_iter().find(|item| item.id == group.0).unwrap();
+        let before = of(Info::of(&open(self.0.path()).unwrap()).unwrap());
+        let entries = (before.last.index + 1..)
+            .zip(commands)
+            .map(|(index, command)| Entry {
+                id: EntryId::new(5, index),
+                payload: Payload::Command(Stamp(1), command),
+            });
+        let write = GroupWrite {
+            group,
+            replica: ReplicaId(before.replica),
+            life: Life(1),
+            write: WriteId(1),
+            hard_state: Some(HardState {
+                term: Term(5),
+                vote: None,
+            }),
+            entries: entries.collect::<Vec<_>>().into(),
+            commit: Index(before.commit),
+        };
+        self.submit(LogBatch {
+            writes: vec![write],
+            ..LogBatch::default()
+        });
+        of(Info::of(&open(self.0.path()).unwrap()).unwrap())
+    }
+}
+
+fn described(group: u64, start: &'static [u8], end: Option<&'static [u8]>) -> Described {
+    Described(RangeDescriptor {
+        group: GroupId(group),
+        start: Bytes::from_static(start),
+        end: end.map(Bytes::from_static),
+        generation: 2,
+        replicas: BTreeMap::from([(ReplicaId(1), NodeId(1))]),
+    })
+}
+
+#[test]
+fn a_merge_counts_only_if_the_log_takes_it() {
+    let (left, group) = (Left::new(), GroupId(2));
+    let begin = |frozen, attempt| Merge::Begin {
+        right: described(90, b"m", None),
+        frozen,
+        attempt,
+        totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
+    };
+    let absorb = |attempt| Merge::Absorb { attempt, parts: 0 }.encode();
+    let (start, generation) = (Slice(b"m"), 1);
+    let parts = vec![Part { start, group: 90 }];
+    let decline = Merge::Decline { right: 90, frozen: 1 };
+    let split = Split { generation, parts };
+    let refused = vec![split.encode(), begin(1, 7).encode(), decline.encode(), absorb(7)];
+    let found = left.after(group, refused);
+    assert_eq!(
+        (found.range.unwrap().end, found.absorbs),
+        (Some(Key(b"m".to_vec())), vec![])
+    );
+    let found = left.after(group, vec![begin(2, 8).encode(), absorb(7), absorb(8)]);
+    assert_eq!((found.range.unwrap().end, found.absorbs.len()), (None, 1));
+    assert_eq!(
+        (found.absorbs[0].index, found.absorbs[0].id),
+        (found.last.index, 90)
+    );
+}
+
+#[test]
+fn collect_says_what_the_meta_group_knows_of_ranges() {
+    let (quic, http, resp) = Default::default();
+    let member = Member {
+        node: NodeId(1),
+        addresses: Addresses { quic, http, resp },
+        version: String::new(),
+        labels: BTreeMap::new(),
+    };
+    let ranges = vec![
+        described(1, b"", Some(b"")),
+        described(2, b"", Some(b"m")),
+        described(3, b"m", None),
+    ];
+    let (nodes, group, into) = (vec![member], GroupId(3), GroupId(2));
+    let commands = [
+        Command::Bootstrap { nodes, ranges },
+        Command::Merged { group, into },
+    ];
+    let found = Left::new().after(GroupId::META, commands.iter().map(Command::encode).collect());
+    assert_eq!(found.generations, BTreeMap::from([(2, Some(2)), (3, None)]));
 }

@@ -34,6 +34,8 @@ fn plan(group: GroupId) -> Plan {
         node: 1,
         replica: 1,
         last: Place { term: 3, index: 4 },
+        cut: None,
+        behind: 0,
         commit: 3,
         may_miss_writes: true,
         term: TERM,
@@ -165,4 +167,18 @@ fn a_node_that_lacks_the_replica_that_was_to_go_on_is_refused() {
         let failure = changes(&plan(GroupId(7)), NodeId(1), groups, &BTreeMap::new()).unwrap_err();
         assert_eq!(failure.code, Code::Conflict);
     }
+}
+
+#[test]
+fn a_log_that_is_cut_goes_on_there_and_makes_up_for_generations() {
+    let (group, none) = (GroupId(7), BTreeMap::new());
+    let mut plan = plan(group);
+    let survivor = plan.items[0].survivor.as_mut().unwrap();
+    (survivor.cut, survivor.behind) = (Some(4), 30);
+    let todo = changes(&plan, NodeId(1), &[found(group, 1)], &none).unwrap();
+    assert_eq!(todo[0].fate, Fate::Leads { commits: 0 });
+    let after = after(found(group, 1), &batch(todo));
+    assert_eq!(after.restored.entries[3].id, EntryId::new(TERM, 4));
+    assert_eq!(last(&after.restored).index, Index(3 + 30 + GENERATIONS));
+    assert!(changes(&plan, NodeId(1), &[after], &none).unwrap()[0].is_done);
 }

@@ -35,6 +35,8 @@ fn replica(id: u64, node: u64, voters: &[u64], (term, index): (u64, u64)) -> Rep
         is_barred: false,
         range: Some(span(&id.to_string(), Some(&format!("{id}~")), 1)),
         unborn: Vec::new(),
+        absorbs: Vec::new(),
+        generations: BTreeMap::new(),
     }
 }
 
@@ -232,4 +234,64 @@ fn parts_of_a_split_that_nobody_has_yet_are_named() {
     parent.unborn = vec![unborn(7), unborn(8)];
     let infos = [info(1, vec![parent, replica(8, 1, &[1, 2, 3], (1, 1))])];
     assert_eq!(plan(&infos, None).unwrap().items[0].unborn, [7]);
+}
+
+/// Range `id` on node 1, with these keys and a log of nine entries.
+fn holding(id: u64, voters: &[u64], range: Range) -> Replica {
+    let range = Some(range);
+    Replica {
+        range,
+        ..replica(id, 1, voters, (1, 9))
+    }
+}
+
+#[test]
+fn a_merge_that_was_given_up_behind_the_survivors_back_does_not_take_place() {
+    let planned = |index, id, generation| {
+        let mut left = holding(2, &[1, 2, 3], span("", None, 21));
+        left.absorbs = vec![Absorb {
+            index,
+            left: span("", Some("m"), 20),
+            id: 3,
+            right: span("m", None, 5),
+        }];
+        let right = holding(id, &[1], span("m", None, generation));
+        plan(&[info(1, vec![left, right])], None).unwrap()
+    };
+    let cut = |plan: Plan| survivor(&plan, 2).unwrap().cut;
+    let thawed = planned(9, 3, 6);
+    assert_eq!(thawed.items[0].range, Some(span("", Some("m"), 20)));
+    assert_eq!(cut(thawed), Some(9));
+    assert_eq!(cut(planned(9, 3, 40)), Some(9), "however far it went on");
+    assert_eq!(cut(planned(9, 4, 7)), Some(9), "a part of it is proof, too");
+    assert_eq!(cut(planned(9, 3, 5)), None, "it is still frozen");
+    assert_eq!(cut(planned(8, 3, 6)), None, "what is committed stays");
+}
+
+#[test]
+fn a_merge_that_only_the_meta_group_knows_of_is_named() {
+    let planned = |left| {
+        let mut meta = holding(1, &[1], span("", Some(""), 1));
+        meta.generations = BTreeMap::from([(2, Some(31)), (3, None)]);
+        let right = holding(3, &[1, 2, 3], span("m", None, 30));
+        plan(&[info(1, vec![meta, holding(2, &[1, 2, 3], left), right])], None).unwrap()
+    };
+    let missed = planned(span("", Some("m"), 2));
+    assert_eq!(
+        verdicts(&missed)[1..],
+        [(2, Verdict::Recovered), (3, Verdict::MergedAway)]
+    );
+    assert_eq!(
+        (survivor(&missed, 2).unwrap().behind, survivor(&missed, 3)),
+        (29, None)
+    );
+    assert_eq!(missed.gaps.as_ref().unwrap().len(), 1);
+    let refusal = super::super::check_merged(&missed).unwrap_err();
+    assert!(refusal.message.contains("ranges 3 "), "{refusal}");
+    let absorbed = planned(span("", None, 31));
+    assert_eq!(
+        verdicts(&absorbed)[1..],
+        [(2, Verdict::Recovered), (3, Verdict::Outdated)]
+    );
+    assert!(super::super::check_merged(&absorbed).is_ok());
 }
