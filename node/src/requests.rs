@@ -343,7 +343,7 @@ impl Shared {
         self.metrics.requests.forwarded.inc();
         let ticket = self.ticket(number);
         let shared = self.me.upgrade().expect("it lives while its methods run");
-        let done = Box::new(move |answered| match forward::fate(answered) {
+        let done = Box::new(move |answered| match forward::result_of(answered) {
             CallResult::Ended(outcome) => ticket.answer(outcome),
             CallResult::Begun(begun) => shared.fetch(to, Arriving::begin(&begun), ticket),
             CallResult::Moved(known) => {
@@ -366,7 +366,7 @@ impl Shared {
         let more = wire::encode_more(arriving.number, start);
         let shared = self.me.upgrade().expect("it lives while its methods run");
         let done = Box::new(move |answered| {
-            let is_piece = match forward::fate(answered) {
+            let is_piece = match forward::result_of(answered) {
                 CallResult::Ended(Outcome::Answered(piece)) => arriving.take(&piece),
                 _ => false,
             };

@@ -31,9 +31,9 @@ pub type Call = Arc<dyn Fn(NodeId, Bytes, Done) + Send + Sync>;
 pub type Reply = Box<dyn FnOnce(Bytes) + Send>;
 
 /// What became of a call.
-pub(super) fn fate(answered: Result<Bytes, CallFailed>) -> CallResult {
-    CallResult::Ended(match answered.map(wire::decode_fate) {
-        Ok(Ok(fate)) => return fate,
+pub(super) fn result_of(answered: Result<Bytes, CallFailed>) -> CallResult {
+    CallResult::Ended(match answered.map(wire::decode_result) {
+        Ok(Ok(result)) => return result,
         Ok(Err(wire::Malformed)) | Err(CallFailed::Lost) => Outcome::Unknown,
         Err(CallFailed::NoLink) => Outcome::Refused(Refusal::NotLeader(None)),
         Err(CallFailed::Full) => Outcome::Refused(Refusal::Overloaded),

@@ -1,7 +1,7 @@
 //! Forwarded requests and their outcomes as functions of bytes; see `crate::fuzzing`.
 
 use super::wire::{
-    Beginning, CallResult, Item, decode_fate, decode_more, decode_request, encode_begun, encode_more,
+    Beginning, CallResult, Item, decode_more, decode_request, decode_result, encode_begun, encode_more,
     encode_moved, encode_outcome, encode_request,
 };
 use crate::descriptor::RangeDescriptor;
@@ -21,20 +21,20 @@ pub fn forwarded(data: &[u8]) -> bool {
     if let Some((number, start)) = more {
         assert_eq!(decode_more(&encode_more(number, start)), more);
     }
-    let fate = decode_fate(data);
-    if let Ok(fate) = &fate {
-        let again = decode_fate(match fate {
+    let result = decode_result(data);
+    if let Ok(result) = &result {
+        let again = decode_result(match result {
             CallResult::Ended(outcome) => encode_outcome(outcome),
             CallResult::Moved(known) => encode_moved(known),
             CallResult::Begun(begun) => encode_begun(begun),
         });
         assert_eq!(
             again.as_ref(),
-            Ok(fate),
+            Ok(result),
             "what is read can be written and read again"
         );
     }
-    request.is_ok() || more.is_some() || fate.is_ok()
+    request.is_ok() || more.is_some() || result.is_ok()
 }
 
 /// Requests and outcomes.

@@ -366,8 +366,8 @@ fn a_forwarded_request_is_answered_with_what_this_node_knows() {
     let (sender, receiver) = channel();
     let reply: Reply = Box::new(move |bytes| sender.send(bytes).unwrap());
     node.serve(wire::encode_request(&item), reply);
-    let fate = wire::decode_fate(receiver.recv_timeout(WAIT).unwrap());
-    assert_eq!(fate, Ok(CallResult::Moved(vec![left, right])));
+    let result = wire::decode_result(receiver.recv_timeout(WAIT).unwrap());
+    assert_eq!(result, Ok(CallResult::Moved(vec![left, right])));
 }
 
 /// Sends inline commands one by one; each reply as one line, elements separated by spaces.

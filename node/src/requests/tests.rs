@@ -313,7 +313,7 @@ fn a_forwarded_request_is_tried_here_only() {
         node.requests.serve(wire::encode_request(&item), reply);
         node.at_worker().answer(outcome.clone());
         let replied = replied.recv_timeout(WAIT).unwrap();
-        assert_eq!(wire::decode_fate(replied).unwrap(), CallResult::Ended(outcome));
+        assert_eq!(wire::decode_result(replied).unwrap(), CallResult::Ended(outcome));
     }
     assert!(node.calls.try_recv().is_err(), "never forwarded again");
 }

@@ -120,7 +120,7 @@ pub(super) fn encode_moved<'a>(known: impl IntoIterator<Item = &'a RangeDescript
     encode(MOVED, 0, &body)
 }
 
-pub(super) fn decode_fate(bytes: Bytes) -> Result<CallResult, Malformed> {
+pub(super) fn decode_result(bytes: Bytes) -> Result<CallResult, Malformed> {
     if bytes.get(1) == Some(&MOVED) {
         let (_, _, body) = decode(bytes)?;
         return decode_ranges(body).map(CallResult::Moved);
@@ -251,20 +251,20 @@ mod tests {
         }
         for outcome in outcomes() {
             assert_eq!(
-                decode_fate(encode_outcome(&outcome)),
+                decode_result(encode_outcome(&outcome)),
                 Ok(CallResult::Ended(outcome))
             );
         }
         for count in [0, 1, MOVED_RANGES_MAX] {
             let known = vec![range(); count];
-            assert_eq!(decode_fate(encode_moved(&known)), Ok(CallResult::Moved(known)));
+            assert_eq!(decode_result(encode_moved(&known)), Ok(CallResult::Moved(known)));
         }
         let begun = Beginning {
             number: 7,
             length: 1 << 30,
             first: Bytes::from_static(b"first"),
         };
-        assert_eq!(decode_fate(encode_begun(&begun)), Ok(CallResult::Begun(begun)));
+        assert_eq!(decode_result(encode_begun(&begun)), Ok(CallResult::Begun(begun)));
         assert_eq!(decode_more(&encode_more(7, 300)), Some((7, 300)));
     }
 
@@ -294,10 +294,10 @@ mod tests {
     fn ranges_that_are_cut_or_too_many_are_an_error() {
         let good = encode_moved(&[range()]);
         for cut in HEAD + 1..good.len() {
-            assert_eq!(decode_fate(good.slice(..cut)), Err(Malformed));
+            assert_eq!(decode_result(good.slice(..cut)), Err(Malformed));
         }
         let many = [&good[..], &good[HEAD..].repeat(MOVED_RANGES_MAX)].concat();
-        assert_eq!(decode_fate(many.into()), Err(Malformed));
+        assert_eq!(decode_result(many.into()), Err(Malformed));
     }
 
     #[test]
@@ -305,13 +305,13 @@ mod tests {
         let good = encode_request(&items()[0]);
         for cut in 0..HEAD {
             assert!(decode_request(good.slice(..cut)).is_err());
-            assert!(decode_fate(good.slice(..cut)).is_err());
+            assert!(decode_result(good.slice(..cut)).is_err());
         }
         for at in 0..2 {
             let mut bad = good.to_vec();
             bad[at] ^= 0xff;
             assert!(decode_request(bad.clone().into()).is_err());
-            assert!(decode_fate(bad.into()).is_err());
+            assert!(decode_result(bad.into()).is_err());
         }
     }
 }

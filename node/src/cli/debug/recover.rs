@@ -36,7 +36,7 @@ use crate::cluster::cluster_file::{ClusterFile, Met};
 use crate::exit::{Code, Failure};
 use crate::meta::command::PLACEMENT_RULES;
 use crate::options::values::hex;
-use change::{Change, Fate, batch, changes, is_changed, take_out};
+use change::{Change, Effect, batch, changes, is_changed, take_out};
 use clap::{Args, Subcommand};
 use info::{Info, Key, Place};
 use multiraft::{GroupId, NodeId};
@@ -204,7 +204,7 @@ fn apply(arguments: &ApplyArguments, output: Format) -> Result<(), Failure> {
     }
     let (notes, is_news) = refuse_lost(data_dir, node, &plan.lost)?;
     let leads_meta =
-        |change: &Change| change.group == GroupId::META && matches!(change.fate, Fate::Leads { .. });
+        |change: &Change| change.group == GroupId::META && matches!(change.effect, Effect::Leads { .. });
     if changes.iter().any(leads_meta) && notes.use_rules(PLACEMENT_RULES) {
         take_out(&mut changes, &plan.lost);
     }
@@ -415,10 +415,10 @@ fn remarks(plan: &Plan, keys: KeyFormat) -> Vec<String> {
 fn render_changes(changes: &[Change], plan: &Plan, format: Format) -> String {
     if format == Format::Json {
         let item = |change: &Change| {
-            let (becomes, survivor) = match change.fate {
-                Fate::Leads { .. } => ("onlyVoter", None),
-                Fate::Ends { survivor } => ("removed", Some(survivor.0)),
-                Fate::Forbidden { survivor } => ("forbidden", Some(survivor.0)),
+            let (becomes, survivor) = match change.effect {
+                Effect::Leads { .. } => ("onlyVoter", None),
+                Effect::Ends { survivor } => ("removed", Some(survivor.0)),
+                Effect::Forbidden { survivor } => ("forbidden", Some(survivor.0)),
             };
             json!({
                 "id": change.group.0,
@@ -441,15 +441,15 @@ fn render_changes(changes: &[Change], plan: &Plan, format: Format) -> String {
         ("WHAT BECOMES OF IT", Align::Left),
     ];
     let row = |change: &Change| {
-        let what = match change.fate {
-            Fate::Leads { commits } if change.is_done || commits == 0 => {
+        let what = match change.effect {
+            Effect::Leads { commits } if change.is_done || commits == 0 => {
                 "goes on as the only voter".to_owned()
             }
-            Fate::Leads { commits } => {
+            Effect::Leads { commits } => {
                 format!("goes on as the only voter; entries that count now, committed or not: {commits}")
             }
-            Fate::Ends { survivor } => format!("ends: that on node {} goes on", survivor.0),
-            Fate::Forbidden { survivor } => format!(
+            Effect::Ends { survivor } => format!("ends: that on node {} goes on", survivor.0),
+            Effect::Forbidden { survivor } => format!(
                 "is not here, and never comes: that on node {} goes on",
                 survivor.0
             ),

@@ -20,14 +20,14 @@ const GENERATIONS: u64 = 8;
 pub(super) struct Change {
     pub(super) group: GroupId,
     pub(super) replica: ReplicaId,
-    pub(super) fate: Fate,
+    pub(super) effect: Effect,
     /// It was done before.
     pub(super) is_done: bool,
     op: Op,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Effect {
     /// It goes on, as the only voter. So many entries of its log were not known to be committed, and are now.
     Leads { commits: u64 },
     /// It ends at the next start: this node's replica goes on.
@@ -110,7 +110,7 @@ pub(super) fn take_out(changes: &mut [Change], lost: &BTreeSet<u64>) {
         Payload::Command(Stamp(0), order.encode())
     });
     for change in changes.iter_mut().filter(|change| change.group == GroupId::META) {
-        if let (Fate::Leads { .. }, Op::Append(append)) = (change.fate, &mut change.op) {
+        if let (Effect::Leads { .. }, Op::Append(append)) = (change.effect, &mut change.op) {
             append.payloads.extend(orders.clone());
         }
     }
@@ -131,7 +131,7 @@ fn lead(found: &RestoredGroup, survivor: &Survivor) -> Change {
     Change {
         group: found.group,
         replica: found.replica,
-        fate: Fate::Leads {
+        effect: Effect::Leads {
             commits: first.0.saturating_sub(restored.commit.0 + 1),
         },
         is_done: *in_force(restored) == alone && last.term.0 >= survivor.term,
@@ -157,7 +157,7 @@ fn end_it(found: &RestoredGroup, survivor: &Survivor) -> Change {
     Change {
         group: found.group,
         replica: found.replica,
-        fate: Fate::Ends {
+        effect: Effect::Ends {
             survivor: NodeId(survivor.node),
         },
         is_done: *in_force(&found.restored) == alone,
@@ -180,7 +180,7 @@ fn forbid(
     Change {
         group,
         replica,
-        fate: Fate::Forbidden {
+        effect: Effect::Forbidden {
             survivor: NodeId(survivor.node),
         },
         is_done: tombstones.get(&group).is_some_and(|known| *known >= lowest),

@@ -77,8 +77,8 @@ fn the_replica_that_goes_on_keeps_its_whole_log_and_is_alone() {
     let before = found(group, 1);
     let todo = changed(group, 1, std::slice::from_ref(&before));
     assert_eq!(
-        (todo[0].fate, todo[0].is_done),
-        (Fate::Leads { commits: 1 }, false)
+        (todo[0].effect, todo[0].is_done),
+        (Effect::Leads { commits: 1 }, false)
     );
     let batch = batch(todo);
     let write = &batch.writes[0];
@@ -136,7 +136,7 @@ fn a_replica_that_ends_forgets_what_was_not_committed_and_knows_that_it_left() {
     let group = GroupId(7);
     let before = found(group, 2);
     let todo = changed(group, 2, std::slice::from_ref(&before));
-    assert_eq!(todo[0].fate, Fate::Ends { survivor: NodeId(1) });
+    assert_eq!(todo[0].effect, Effect::Ends { survivor: NodeId(1) });
     let after = after(before, &batch(todo));
     assert_eq!(
         (last(&after.restored), after.restored.commit),
@@ -176,7 +176,7 @@ fn a_log_that_is_cut_goes_on_there_and_makes_up_for_generations() {
     let survivor = plan.items[0].survivor.as_mut().unwrap();
     (survivor.cut, survivor.behind) = (Some(4), 30);
     let todo = changes(&plan, NodeId(1), &[found(group, 1)], &none).unwrap();
-    assert_eq!(todo[0].fate, Fate::Leads { commits: 0 });
+    assert_eq!(todo[0].effect, Effect::Leads { commits: 0 });
     let after = after(found(group, 1), &batch(todo));
     assert_eq!(after.restored.entries[3].id, EntryId::new(TERM, 4));
     assert_eq!(last(&after.restored).index, Index(3 + 30 + GENERATIONS));
