@@ -10,14 +10,14 @@ mod board;
 mod even;
 pub mod explain;
 mod forecast;
-pub(crate) mod gather;
+pub mod gather;
 mod merge;
 pub mod orders;
 pub mod picture;
 pub mod plan;
 pub(crate) mod redundancy;
 mod repair;
-pub(crate) mod scheduler;
+pub mod scheduler;
 mod score;
 mod words;
 

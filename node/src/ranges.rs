@@ -2,10 +2,11 @@
 //! tells the meta group of them.
 
 pub(crate) mod audit;
+pub mod local;
 pub mod merge;
 pub(crate) mod meta_sync;
 pub(crate) mod replicas;
-pub(crate) mod replicate;
+pub mod replicate;
 mod slow_disk;
 pub(crate) mod split;
 pub(crate) mod split_auto;

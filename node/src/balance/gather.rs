@@ -5,7 +5,7 @@ use super::picture::{Health, Node, Picture, Range};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::{self, UsageSource};
 use crate::cluster::{fitness, gossip, live_peers};
-use crate::meta::{Failed, KnownRange, MetaClient, NodeRecord};
+use crate::meta::{Failed, KnownRange, MetaClient, NodeRecord, Placement};
 use multiraft::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -44,38 +44,19 @@ impl Gatherer {
             .map(|record| (record.member.node.0, self.node_of(record)))
             .collect();
         self.doubt_deaths(&mut nodes).await;
-        let mut ranges: BTreeMap<u64, Range> = overview
-            .meta
-            .iter()
-            .chain(&*map)
-            .map(|known| (known.range.group.0, range_of(known)))
-            .collect();
-        for pair in map.windows(2) {
-            if pair[0].range.end.as_ref() == Some(&pair[1].range.start)
-                && let Some(left) = ranges.get_mut(&pair[0].range.group.0)
-            {
-                left.next = Some(pair[1].range.group.0);
-            }
-        }
+        let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
         let told = self.used().await;
         let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
-        usual.retain(|id, _| ranges.contains_key(id));
+        usual.retain(|id, _| picture.ranges.contains_key(id));
         for used in told {
             usual.entry(used.range).or_insert(used).follow(used);
         }
-        for (id, range) in &mut ranges {
+        for (id, range) in &mut picture.ranges {
             if let Some(used) = usual.get(id) {
                 (range.bytes, range.requests) = (used.bytes, used.requests);
             }
         }
-        drop(usual);
-        Ok(Picture {
-            hold: hold(&nodes),
-            nodes,
-            ranges,
-            running: placement.running,
-            settings: placement.settings,
-        })
+        Ok(picture)
     }
 
     /// The map, which is read only when it has changed.
@@ -152,6 +133,33 @@ impl Gatherer {
             }
         }
         used
+    }
+}
+
+/// The picture of these nodes, and of what the meta group says. How much ranges are used is not in it yet.
+pub fn compose(
+    nodes: BTreeMap<u64, Node>,
+    meta: Option<&KnownRange>,
+    map: &[KnownRange],
+    placement: Placement,
+) -> Picture {
+    let known = meta.into_iter().chain(map);
+    let mut ranges: BTreeMap<u64, Range> = known
+        .map(|known| (known.range.group.0, range_of(known)))
+        .collect();
+    for pair in map.windows(2) {
+        if pair[0].range.end.as_ref() == Some(&pair[1].range.start)
+            && let Some(left) = ranges.get_mut(&pair[0].range.group.0)
+        {
+            left.next = Some(pair[1].range.group.0);
+        }
+    }
+    Picture {
+        hold: hold(&nodes),
+        nodes,
+        ranges,
+        running: placement.running,
+        settings: placement.settings,
     }
 }
 

@@ -32,9 +32,15 @@ pub(crate) struct Scheduler {
     pub(crate) view: View,
 }
 
+/// Begins what follows from a picture. It asks no clock.
+pub struct Planner {
+    /// The way to the meta group.
+    pub client: MetaClient,
+}
+
 /// What was begun to balance, by range.
 #[derive(Default)]
-struct Begun {
+pub struct Begun {
     /// When replicas were moved, within the last hour.
     moves: BTreeMap<u64, VecDeque<Instant>>,
     /// When anything was begun.
@@ -43,12 +49,12 @@ struct Begun {
 }
 
 impl Begun {
-    fn forget_old(&mut self) {
+    fn forget_old(&mut self, now: Instant) {
         self.moves.retain(|_, times| {
-            times.retain(|time| time.elapsed() < HOUR);
+            times.retain(|time| now - *time < HOUR);
             !times.is_empty()
         });
-        self.last.retain(|_, time| time.elapsed() < PAUSE);
+        self.last.retain(|_, time| now - *time < PAUSE);
     }
 }
 
@@ -58,6 +64,9 @@ impl Scheduler {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut begun, mut told) = (Begun::default(), String::new());
+        let planner = Planner {
+            client: self.client.clone(),
+        };
         loop {
             interval.tick().await;
             if self.view.leads(GroupId::META).is_none() {
@@ -73,7 +82,8 @@ impl Scheduler {
                             why => tracing::info!(why, "no replicas are moved"),
                         }
                     }
-                    if let Err(why) = self.go_on(picture, &mut begun).await {
+                    let now = (Instant::now(), wall_clock());
+                    if let Err(why) = planner.go_on(picture, &mut begun, now).await {
                         tracing::debug!(%why, "replicas are moved later");
                     }
                 }
@@ -81,14 +91,26 @@ impl Scheduler {
             }
         }
     }
+}
 
-    async fn go_on(&self, mut picture: Picture, begun: &mut Begun) -> Result<(), Failed> {
-        for operation in picture.running.iter().filter(|operation| is_stuck(operation)) {
+impl Planner {
+    /// One round, at this time; `wall` is in milliseconds since 1970.
+    pub async fn go_on(
+        &self,
+        mut picture: Picture,
+        begun: &mut Begun,
+        (now, wall): (Instant, u64),
+    ) -> Result<(), Failed> {
+        for operation in picture
+            .running
+            .iter()
+            .filter(|operation| is_stuck(operation, wall))
+        {
             let why = format!("nothing was heard of it for {} minutes", STUCK.as_secs() / 60);
             self.client.end(operation.id, Ending::Failed, why).await?;
         }
         self.let_go(&picture).await?;
-        begun.forget_old();
+        begun.forget_old(now);
         for (range, times) in &begun.moves {
             if let Some(range) = picture.ranges.get_mut(range) {
                 range.moves = times.len() as u32;
@@ -104,7 +126,7 @@ impl Scheduler {
         }
         let mut plan = plan(&picture);
         if plan.steps.is_empty() {
-            plan.steps.extend(begun.cold.next(&picture, Instant::now()));
+            plan.steps.extend(begun.cold.next(&picture, now));
         }
         for (number, planned) in plan.steps.into_iter().enumerate() {
             let (group, kind) = (planned.group, planned.kind);
@@ -114,9 +136,9 @@ impl Scheduler {
             }
             match self.client.begin(planned).await {
                 Ok(_) if balances => {
-                    begun.last.insert(group.0, Instant::now());
+                    begun.last.insert(group.0, now);
                     if let OperationKind::MoveReplica { .. } = kind {
-                        begun.moves.entry(group.0).or_default().push_back(Instant::now());
+                        begun.moves.entry(group.0).or_default().push_back(now);
                     }
                 }
                 // The map has changed since, or will: the next look plans anew.
@@ -145,6 +167,6 @@ impl Scheduler {
     }
 }
 
-fn is_stuck(operation: &Operation) -> bool {
-    wall_clock().saturating_sub(operation.changed) > STUCK.as_millis() as u64
+fn is_stuck(operation: &Operation, wall: u64) -> bool {
+    wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64
 }

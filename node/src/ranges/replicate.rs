@@ -7,32 +7,27 @@
 //! nothing begins.
 
 use crate::apply::Loads;
-use crate::cluster::gossip;
-use crate::cluster::live_peers;
 use crate::merge::MERGED_BYTES_MAX;
 use crate::meta::{
     Due, Ending, Failed, Fleet, MetaClient, NodeState, Operation, OperationKind, OperationState, Placement,
     Planned, Refused,
 };
+use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::{Merger, Stopped};
-use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete};
 use crate::view::View;
-use multiraft::host::{Failure, Raft, Rafts};
+use multiraft::host::Failure;
 use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Status};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use transport_quic::Transport;
 
 /// Ranges whose replicas this node changes at a time.
 const AT_ONCE: usize = 32;
-/// How often to look whether the next step can be taken.
-const LOOK: Duration = Duration::from_millis(100);
 /// After what time to come back to ranges that nobody could be found for.
-const LATER: Duration = Duration::from_secs(5);
+pub const LATER: Duration = Duration::from_secs(5);
 /// Learners vote after this time even if their nodes do not reach each other: one voter is worse.
 const LINK_PATIENCE: Duration = Duration::from_secs(10);
 /// How often another node is asked to lead before the operation fails.
@@ -41,27 +36,32 @@ const HAND_OVERS_MAX: u32 = 3;
 const NEWS: Duration = Duration::from_secs(60);
 
 /// Looks after the replicas of the ranges that this node leads.
-pub(crate) struct Replicator {
-    pub(crate) node: NodeId,
-    pub(crate) client: MetaClient,
-    pub(crate) view: View,
-    pub(crate) rafts: Rafts,
-    pub(crate) transport: Weak<Transport>,
-    pub(crate) fleet: watch::Receiver<Fleet>,
+pub struct Replicator<L> {
+    /// This node.
+    pub node: NodeId,
+    /// The way to the meta group.
+    pub client: MetaClient,
+    /// What it leads.
+    pub view: View,
+    /// Its replicas, links and clock.
+    pub local: L,
+    /// The nodes as the meta group told last.
+    pub fleet: watch::Receiver<Fleet>,
     /// What the meta group wants moved, as it was told last; None: it was not heard yet.
-    pub(crate) placement: watch::Receiver<Option<Placement>>,
+    pub placement: watch::Receiver<Option<Placement>>,
     /// Ranges to look at: their leader or their replicas have changed.
-    pub(crate) due: Arc<Due>,
-    pub(crate) merger: Merger,
+    pub due: Arc<Due>,
+    /// Merges them.
+    pub merger: Merger,
     /// How large ranges are.
-    pub(crate) loads: Arc<Loads>,
+    pub loads: Arc<Loads>,
     /// Operations that this node began or ended since the meta group was heard last.
-    pub(crate) recent: Mutex<Recent>,
+    pub recent: Mutex<Recent>,
 }
 
 /// What the meta group's last news do not have yet.
 #[derive(Default)]
-pub(crate) struct Recent {
+pub struct Recent {
     begun: BTreeMap<GroupId, Operation>,
     ended: BTreeSet<u64>,
 }
@@ -77,7 +77,7 @@ struct Task {
     hand_overs: u32,
 }
 
-impl Replicator {
+impl Replicator<Process> {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut fleet, mut placement) = (self.fleet.clone(), self.placement.clone());
@@ -115,9 +115,11 @@ impl Replicator {
             }
         }
     }
+}
 
+impl<L: Local> Replicator<L> {
     /// Other nodes that may have replicas, or other rules, may mean other replicas for every range.
-    fn look_at_all_if_new(&self, known: &mut Option<(Places, usize)>) {
+    pub fn look_at_all_if_new(&self, known: &mut Option<(Places, usize)>) {
         let Nodes { places, wanted, .. } = self.nodes();
         let now = Some((places, wanted));
         if *known != now {
@@ -130,7 +132,7 @@ impl Replicator {
     }
 
     /// News of the meta group: ranges led here for which there is something to do are looked at.
-    fn hear(&self, placement: &Placement) {
+    pub fn hear(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
         let mut recent = self.recent();
         recent.ended.retain(|id| running.contains(id));
@@ -149,7 +151,7 @@ impl Replicator {
     }
 
     /// The operation that is under way in the group.
-    fn operation(&self, group: GroupId) -> Option<Operation> {
+    pub fn operation(&self, group: GroupId) -> Option<Operation> {
         let recent = self.recent();
         let is_running = |operation: &&Operation| {
             operation.planned.group == group && !recent.ended.contains(&operation.id)
@@ -161,15 +163,13 @@ impl Replicator {
     }
 
     /// Takes every step that can be taken now; false: something is left to do.
-    async fn tend(&self, group: GroupId) -> bool {
+    pub async fn tend(&self, group: GroupId) -> bool {
         if self.placement.borrow().is_none() {
             return false; // how many replicas there should be is not known yet
         }
-        let raft = self.rafts.of(group);
         let mut task = Task::default();
         while self.view.leads(group).is_some() {
-            let until = Instant::now() + STATUS_TIMEOUT;
-            let Some(status) = told(Some(raft.metrics()), until).await else {
+            let Some(status) = self.local.status(group).await else {
                 return false;
             };
             let (nodes, operation) = (self.nodes(), self.operation(group));
@@ -184,7 +184,7 @@ impl Replicator {
                 return step == Step::Nothing;
             }
             if let Err(why) = self
-                .take(&raft, &status, &mut task, operation.as_ref(), step)
+                .take(group, &status, &mut task, operation.as_ref(), step)
                 .await
             {
                 tracing::debug!(%group, %why, "its replicas are changed later");
@@ -193,7 +193,7 @@ impl Replicator {
                 }
                 return false;
             }
-            tokio::time::sleep(LOOK).await; // pace: between two looks
+            self.local.pause().await;
         }
         true // the range has another leader, which goes on
     }
@@ -238,7 +238,7 @@ impl Replicator {
 
     async fn take(
         &self,
-        raft: &Raft,
+        group: GroupId,
         status: &Status,
         task: &mut Task,
         operation: Option<&Operation>,
@@ -262,12 +262,12 @@ impl Replicator {
                 if task.hand_overs == HAND_OVERS_MAX {
                     return Err("the replica that was to lead did not take over".to_owned());
                 }
-                task.hand_overs += u32::from(raft.transfer_leadership(heir).await.is_ok());
+                task.hand_overs += u32::from(self.local.transfer(group, heir).await.is_ok());
                 return Ok(());
             }
             Step::Add(node, reason) => {
                 if operation.is_none() {
-                    return self.begin(raft.group(), status, node, reason).await;
+                    return self.begin(group, status, node, reason).await;
                 }
                 // Fresh from the meta group: above every id that the range ever had, whoever led it.
                 let fresh = self.client.grant(self.node, 1).await;
@@ -282,7 +282,7 @@ impl Replicator {
         if promotes && !self.are_linked(status, task).await {
             return Ok(());
         }
-        match raft.change_membership(changes).await {
+        match self.local.change(group, changes).await {
             Ok(()) => {}
             Err(why) if passes(why) => return Ok(()),
             Err(why) => return Err(why.to_string()),
@@ -294,9 +294,10 @@ impl Replicator {
 
     /// Only for those who watch, and so that nobody takes the operation for stuck.
     async fn tell(&self, task: &mut Task, operation: Option<&Operation>, step: &str) {
-        let is_due = task.told.is_none_or(|told| told.elapsed() > NEWS);
+        let now = self.local.now();
+        let is_due = task.told.is_none_or(|told| now - told > NEWS);
         if let Some(operation) = operation.filter(|_| is_due) {
-            task.told = Some(Instant::now());
+            task.told = Some(now);
             let _ = self.client.progress(operation.id, step.to_owned()).await;
         }
     }
@@ -304,16 +305,13 @@ impl Replicator {
     /// Whether the members' nodes reach each other, or had time enough to. Voters that do not could elect nobody without this
     /// node, and a node that has just joined is not known to all at once.
     async fn are_linked(&self, status: &Status, task: &mut Task) -> bool {
-        let Some(transport) = self.transport.upgrade() else {
-            return false;
-        };
-        let live = live_peers(&transport);
+        let live = self.local.live();
         let members = status.membership.nodes.values();
         let others: BTreeSet<NodeId> = members.filter(|node| live.contains(node)).copied().collect();
         for node in &others {
-            let told = gossip::ask(&transport, *node, u64::MAX).await;
-            if !told.is_some_and(|told| told.reaches(others.iter().filter(|other| *other != node))) {
-                return task.caught_up.get_or_insert_with(Instant::now).elapsed() > LINK_PATIENCE;
+            if !self.local.reaches(*node, &others).await {
+                let now = self.local.now();
+                return now - *task.caught_up.get_or_insert(now) > LINK_PATIENCE;
             }
         }
         true
@@ -377,11 +375,7 @@ impl Replicator {
             let mut required = settings.require.iter();
             required.all(|(name, value)| labels.get(name) == Some(value))
         };
-        let mut live = self
-            .transport
-            .upgrade()
-            .map(|transport| live_peers(&transport))
-            .unwrap_or_default();
+        let mut live = self.local.live();
         live.insert(self.node);
         let (mut places, mut replicas) = (BTreeMap::new(), BTreeMap::new());
         for node in serving.filter(|node| fits(&node.member.labels)) {

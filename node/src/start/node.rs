@@ -27,6 +27,7 @@ use crate::metrics::turns::Turns;
 use crate::metrics::{Api, Identity, Metrics};
 use crate::options::NodeOptions;
 use crate::ranges::audit::Auditor;
+use crate::ranges::local::Process;
 use crate::ranges::merge::{self, Merger, Remover};
 use crate::ranges::meta_sync::{self, MetaSync};
 use crate::ranges::replicas::hand_over;
@@ -666,7 +667,7 @@ impl Core {
         }
     }
 
-    fn replicator(&self, node: NodeId, service: Arc<dyn Service>) -> Arc<Replicator> {
+    fn replicator(&self, node: NodeId, service: Arc<dyn Service>) -> Arc<Replicator<Process>> {
         Arc::new(Replicator {
             node,
             merger: Merger {
@@ -678,8 +679,10 @@ impl Core {
             loads: self.loads.clone(),
             client: MetaClient::new(service, meta_sync::PATIENCE),
             view: self.view.clone(),
-            rafts: self.host.rafts(),
-            transport: Arc::downgrade(&self.transport),
+            local: Process {
+                rafts: self.host.rafts(),
+                transport: Arc::downgrade(&self.transport),
+            },
             fleet: self.told.fleet.subscribe(),
             placement: self.told.placement.subscribe(),
             due: self.lacking.clone(),

@@ -1,0 +1,74 @@
+//! What `replicate.rs` needs of its own node: the replicas here, links, and time. The simulator plays them.
+
+use crate::cluster::{gossip, live_peers};
+use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use multiraft::host::{Failure, Rafts};
+use multiraft::{GroupId, MemberChange, NodeId, ReplicaId, Status};
+use std::collections::BTreeSet;
+use std::sync::Weak;
+use std::time::{Duration, Instant};
+use transport_quic::Transport;
+
+/// How often to look whether the next step can be taken.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// A node, as whoever changes replicas there sees it.
+pub trait Local {
+    /// What time it is.
+    fn now(&self) -> Instant;
+    /// Waits until it is worth another look.
+    fn pause(&self) -> impl Future<Output = ()>;
+    /// The state of the group's replica: None when there is none, or its worker is slow to tell.
+    fn status(&self, group: GroupId) -> impl Future<Output = Option<Status>>;
+    /// As `Raft::change_membership`.
+    fn change(&self, group: GroupId, changes: Vec<MemberChange>)
+    -> impl Future<Output = Result<(), Failure>>;
+    /// As `Raft::transfer_leadership`.
+    fn transfer(&self, group: GroupId, heir: ReplicaId) -> impl Future<Output = Result<(), Failure>>;
+    /// The other nodes that there is a link to.
+    fn live(&self) -> BTreeSet<NodeId>;
+    /// Whether this one of them says that it has a link to each of the others.
+    fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
+}
+
+/// A real one.
+pub(crate) struct Process {
+    pub(crate) rafts: Rafts,
+    pub(crate) transport: Weak<Transport>,
+}
+
+impl Local for Process {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    async fn pause(&self) {
+        tokio::time::sleep(LOOK).await; // pace: between two looks
+    }
+
+    async fn status(&self, group: GroupId) -> Option<Status> {
+        let until = Instant::now() + STATUS_TIMEOUT;
+        told(Some(self.rafts.of(group).metrics()), until).await
+    }
+
+    async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {
+        self.rafts.of(group).change_membership(changes).await
+    }
+
+    async fn transfer(&self, group: GroupId, heir: ReplicaId) -> Result<(), Failure> {
+        self.rafts.of(group).transfer_leadership(heir).await
+    }
+
+    fn live(&self) -> BTreeSet<NodeId> {
+        let live = self.transport.upgrade().map(|transport| live_peers(&transport));
+        live.unwrap_or_default()
+    }
+
+    async fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> bool {
+        let Some(transport) = self.transport.upgrade() else {
+            return false;
+        };
+        let told = gossip::ask(&transport, node, u64::MAX).await;
+        told.is_some_and(|told| told.reaches(others.iter().filter(|other| **other != node)))
+    }
+}
