@@ -67,8 +67,7 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     };
     tracing::info!(node = id.0, "stopping; a second signal ends the process at once");
     node.drain();
-    node.lead_no_more();
-    node.stop();
+    node.leave();
     ended
 }
 

@@ -1,7 +1,7 @@
 //! The picture as the scheduler reckons with it: what is under way counts as done, and against the limits. Steps are tried and taken here.
 
-use super::picture::{Health, Node, Picture, Range};
-use super::plan::wanted;
+use super::picture::{Health, Node, Picture, Range, Rest};
+use super::plan::{USUAL_REPLICAS, wanted};
 use super::score::{Crowd, Place, Scale, Weight};
 use crate::meta::limits::SPREAD_MAX;
 use crate::meta::{NodeState, OperationKind, Planned, Settings};
@@ -11,10 +11,13 @@ use std::collections::BTreeMap;
 /// Replicas that may come to a node, and leave it, at a time: each is read, sent and written as a whole.
 pub(super) const COMING_MAX: usize = 4;
 pub(super) const GOING_MAX: usize = 4;
+/// So many replicas of ranges that hold no more than this count as one against those limits: their moves are mostly waiting.
+pub(super) const SMALL_PER_REPLICA: usize = 4;
+const SMALL_BYTES: u64 = 8 << 20;
 /// Replicas that may be on their way in the cluster.
 pub(super) const MOVES_MAX: usize = 32;
 /// Leaders that may change at a time.
-pub(super) const TRANSFERS_MAX: usize = 64;
+pub(super) const TRANSFERS_MAX: usize = 160;
 
 /// A node that has replicas, though the meta group never heard of it.
 static UNKNOWN: Node = Node {
@@ -34,6 +37,8 @@ pub(super) struct Board<'a> {
     pub(super) places: Vec<(Place, Vec<usize>)>,
     /// Nodes that are to stay.
     pub(super) staying: usize,
+    /// Those of them that lack no label.
+    fitting: usize,
     /// Replicas on their way.
     pub(super) moves: usize,
     /// Leaders that change.
@@ -45,6 +50,8 @@ pub(super) struct Board<'a> {
 pub(super) enum Flaw {
     /// The node is lost.
     Dead,
+    /// An audit has barred the replica; the node may do well.
+    Barred,
     /// It leaves the cluster.
     Leaving,
     /// It lacks a label that is required.
@@ -64,8 +71,9 @@ pub(super) struct Site<'a> {
     pub(super) may_lead: bool,
     pub(super) replicas: Load,
     pub(super) leaders: Load,
-    pub(super) coming: usize,
-    pub(super) going: usize,
+    /// What the replicas cost that come and go: see [`cost`].
+    coming: usize,
+    going: usize,
 }
 
 /// What a node has of something.
@@ -93,7 +101,7 @@ pub(super) struct Placed<'a> {
     pub(super) range: &'a Range,
     pub(super) homes: Vec<usize>,
     pub(super) leader: Option<usize>,
-    /// An operation is under way.
+    /// An operation is under way, or the last ones failed.
     pub(super) is_busy: bool,
     /// What each replica weighs.
     pub(super) replica: Weight,
@@ -118,7 +126,12 @@ impl<'a> Board<'a> {
             0 => nodes.len(),
             staying => staying,
         };
+        let fits = |node: &Node| node.state == NodeState::Expected || lacks(node, settings).is_none();
+        let fitting = nodes
+            .iter()
+            .filter(|site| stays(site.node.state) && fits(site.node));
         let mut board = Board {
+            fitting: fitting.count(),
             settings,
             nodes,
             ranges: Vec::with_capacity(picture.ranges.len()),
@@ -134,7 +147,7 @@ impl<'a> Board<'a> {
                 range,
                 homes: range.homes.iter().map(|home| board.site_of(*home)).collect(),
                 leader: range.leader.map(|leader| board.site_of(leader)),
-                is_busy: false,
+                is_busy: range.rest == Rest::FromAll,
                 replica: scale.replica(range),
                 lead: scale.leader(range),
             };
@@ -184,12 +197,13 @@ impl<'a> Board<'a> {
             self.ranges[left].is_busy = true;
         }
         let at = self.find(planned.group.0);
+        let cost = cost(at.map(|at| self.ranges[at].range));
         if let Some(goes) = goes {
             let sender = self.sender(at, goes);
-            self.nodes[sender].going += 1;
+            self.nodes[sender].going += cost;
         }
         if let Some(comes) = comes {
-            self.nodes[comes].coming += 1;
+            self.nodes[comes].coming += cost;
         }
         let Some(at) = at else { return };
         let leads = leads.then(|| self.site_of(planned.node.0));
@@ -231,16 +245,45 @@ impl<'a> Board<'a> {
 
     /// Replicas that the range should have.
     pub(super) fn wanted(&self, at: usize) -> usize {
-        wanted(
-            GroupId(self.ranges[at].id),
-            self.staying,
-            self.settings.replicas.into(),
-        )
+        let group = GroupId(self.ranges[at].id);
+        // The meta group's size follows from the nodes that can have it, as its leader counts them. It does not shrink for a wrong label.
+        let nodes = match group {
+            GroupId::META => self.fitting.max(self.staying.min(USUAL_REPLICAS)),
+            _ => self.staying,
+        };
+        wanted(group, nodes, self.settings.replicas.into())
     }
 
     pub(super) fn live(&self, at: usize) -> usize {
         let homes = self.ranges[at].homes.iter();
-        homes.filter(|home| self.nodes[**home].is_live).count()
+        homes.filter(|home| self.answers(at, **home)).count()
+    }
+
+    /// Whether the range's replica on this node is there.
+    pub(super) fn answers(&self, at: usize, home: usize) -> bool {
+        let site = &self.nodes[home];
+        site.is_live && !self.ranges[at].range.barred.contains(&site.id)
+    }
+
+    /// Whether it votes. One that is on its way will.
+    pub(super) fn votes(&self, at: usize, home: usize) -> bool {
+        !self.ranges[at].range.learners.contains(&self.nodes[home].id)
+    }
+
+    /// Why it cannot stay.
+    pub(super) fn flaw(&self, at: usize, home: usize) -> Option<Flaw> {
+        let site = &self.nodes[home];
+        let is_barred = self.ranges[at].range.barred.contains(&site.id);
+        site.flaw
+            .into_iter()
+            .chain(is_barred.then_some(Flaw::Barred))
+            .min()
+    }
+
+    /// Whether the range may be moved only to balance.
+    pub(super) fn may_balance(&self, at: usize) -> bool {
+        let placed = &self.ranges[at];
+        !placed.is_busy && placed.range.rest == Rest::None
     }
 
     /// How many other replicas of the range there would be in a place, if the one on `from` were there instead.
@@ -278,7 +321,25 @@ impl<'a> Board<'a> {
     }
 }
 
+/// What it counts against the limits of a node to move a replica of the range. One of unknown size may be large.
+pub(super) fn cost(range: Option<&Range>) -> usize {
+    match range.map(|range| range.bytes) {
+        Some(1..=SMALL_BYTES) => 1,
+        _ => SMALL_PER_REPLICA,
+    }
+}
+
 impl<'a> Site<'a> {
+    /// Another replica may come while those come that do.
+    pub(super) fn can_receive(&self) -> bool {
+        self.coming < COMING_MAX * SMALL_PER_REPLICA
+    }
+
+    /// Another one may go.
+    pub(super) fn can_send(&self) -> bool {
+        self.going < GOING_MAX * SMALL_PER_REPLICA
+    }
+
     fn of(
         id: u64,
         node: &'a Node,

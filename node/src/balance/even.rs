@@ -1,8 +1,9 @@
 //! Evens out the load: replicas first, then who leads. Each step takes from the node that has most what makes the greatest difference, and
 //! `score.rs` says why that ends.
 
-use super::board::{Board, COMING_MAX, GOING_MAX, Load, MOVES_MAX, Placed, Site, TRANSFERS_MAX};
+use super::board::{Board, Load, MOVES_MAX, Placed, Site, TRANSFERS_MAX};
 use super::plan::Plan;
+use super::repair::alternatives;
 use super::score::{PARTS, Place, Weight, gain, is_ahead, is_worth_it};
 use super::words;
 use crate::meta::OperationKind;
@@ -30,7 +31,7 @@ pub(super) fn replicas(board: &mut Board<'_>, plan: &mut Plan) {
             break;
         };
         let held = &held.get_or_insert_with(|| whole(board))[from];
-        let best = match board.nodes[from].going < GOING_MAX {
+        let best = match board.nodes[from].can_send() {
             true => best_move(board, from, held, &takers, (&least, &average), &mut stuck),
             false => None,
         };
@@ -39,6 +40,7 @@ pub(super) fn replicas(board: &mut Board<'_>, plan: &mut Plan) {
             continue;
         };
         let (inputs, reason) = told(board, at, [from, to], load, &average);
+        let inputs = inputs + &alternatives(board, at, from, to);
         let from = NodeId(board.nodes[from].id);
         let step = board.planned(at, OperationKind::MoveReplica { from }, to);
         plan.begin(board, step, inputs, reason);
@@ -66,6 +68,7 @@ pub(super) fn leaders(board: &mut Board<'_>, plan: &mut Plan) {
             continue;
         };
         let (inputs, reason) = told(board, at, [from, to], load, &average);
+        let inputs = inputs + &other_heirs(board, at, [from, to]);
         let step = board.planned(at, OperationKind::TransferLeader, to);
         plan.begin(board, step, inputs, format!("as a leader, {reason}"));
     }
@@ -105,9 +108,7 @@ struct Takers {
 fn takers(board: &Board<'_>) -> Vec<Takers> {
     let open = |nodes: &[usize]| -> Vec<usize> {
         let nodes = nodes.iter().copied();
-        nodes
-            .filter(|node| board.nodes[*node].coming < COMING_MAX)
-            .collect()
+        nodes.filter(|node| board.nodes[*node].can_receive()).collect()
     };
     let places = board.places.iter().map(|(place, nodes)| (*place, open(nodes)));
     let places = places.filter(|(_, nodes)| !nodes.is_empty());
@@ -124,7 +125,7 @@ fn whole(board: &Board<'_>) -> Vec<Vec<usize>> {
     let mut held = vec![Vec::new(); board.nodes.len()];
     for (at, placed) in board.ranges.iter().enumerate() {
         let is_whole = placed.homes.len() >= board.wanted(at) && board.live(at) == placed.homes.len();
-        if is_whole && !placed.is_busy {
+        if is_whole && board.may_balance(at) {
             placed.homes.iter().for_each(|home| held[*home].push(at));
         }
     }
@@ -135,7 +136,7 @@ fn whole(board: &Board<'_>) -> Vec<Vec<usize>> {
 fn led_by(board: &Board<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); board.nodes.len()];
     for (at, placed) in board.ranges.iter().enumerate() {
-        let may_change = !placed.is_busy && board.live(at) * 2 > placed.homes.len();
+        let may_change = board.may_balance(at) && board.live(at) * 2 > placed.homes.len();
         if let Some(leader) = placed.leader.filter(|_| may_change) {
             led[leader].push(at);
         }
@@ -195,7 +196,7 @@ fn best_transfer(board: &Board<'_>, from: usize, led: &[usize], average: &Weight
     let mut best: Best = None;
     for &at in led.iter().filter(|at| !board.ranges[**at].is_busy) {
         let placed = &board.ranges[at];
-        for &heir in placed.homes.iter().filter(|home| board.nodes[**home].may_lead) {
+        for &heir in placed.homes.iter().filter(|home| can_lead(board, at, **home)) {
             let taker = &board.nodes[heir].leaders.weight;
             let gain = gain(has, taker, &placed.lead);
             let is_better = heir != from && gain > best.map_or(0, |(gain, ..)| gain);
@@ -205,6 +206,26 @@ fn best_transfer(board: &Board<'_>, from: usize, led: &[usize], average: &Weight
         }
     }
     best
+}
+
+fn can_lead(board: &Board<'_>, at: usize, home: usize) -> bool {
+    board.nodes[home].may_lead && board.votes(at, home) && board.answers(at, home)
+}
+
+/// Who else could have led, and what spoke against it.
+fn other_heirs(board: &Board<'_>, at: usize, named: [usize; 2]) -> String {
+    let others = board.ranges[at].homes.iter().filter(|home| !named.contains(home));
+    words::alternatives(others.map(|home| {
+        let site = &board.nodes[*home];
+        match can_lead(board, at, *home) {
+            true => format!(
+                "node {} leads {}",
+                site.id,
+                words::count(site.leaders.count, "range")
+            ),
+            false => format!("node {} cannot lead it now", site.id),
+        }
+    }))
 }
 
 /// What was known, and why something goes from one node to the other.

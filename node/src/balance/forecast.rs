@@ -38,6 +38,12 @@ fn done(picture: &mut Picture, step: &Planned, balances: bool) {
     let Range { homes, leader, .. } = range;
     change(homes, leader, (comes, goes), leads);
     range.homes.sort_unstable();
+    range.barred.retain(|home| range.homes.contains(home));
+    // A learner votes in the place of a voter that goes.
+    if comes.is_none() && goes.is_some_and(|node| !range.learners.contains(&node)) {
+        range.learners.pop();
+    }
+    range.learners.retain(|home| range.homes.contains(home));
     range.generation += u64::from(leads.is_none());
     range.moves += u32::from(balances && leads.is_none());
 }

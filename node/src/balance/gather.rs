@@ -3,11 +3,11 @@
 
 use super::picture::{Health, Node, Picture, Range};
 use crate::cluster::heartbeats::Heartbeats;
-use crate::cluster::usage::{self, UsageSource};
+use crate::cluster::usage::{self, Usage, UsageSource, Usual};
 use crate::cluster::{fitness, gossip, live_peers};
 use crate::meta::{Failed, KnownRange, MetaClient, NodeRecord, Placement};
 use multiraft::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ pub(crate) struct Gatherer {
     pub(crate) started: Instant,
     pub(crate) dead_after: Duration,
     /// How much ranges are used, as it was told over the last minutes: a leader that does not answer once has not lost its load.
-    pub(crate) usual: Mutex<BTreeMap<u64, usage::Used>>,
+    pub(crate) usual: Mutex<BTreeMap<u64, Usual>>,
     /// The map as it was read last, and its version.
     pub(crate) map: Mutex<(u64, Arc<Vec<KnownRange>>)>,
 }
@@ -45,17 +45,10 @@ impl Gatherer {
             .collect();
         self.doubt_deaths(&mut nodes).await;
         let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
+        picture.dead_after = self.dead_after.as_secs();
         let told = self.used().await;
         let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
-        usual.retain(|id, _| picture.ranges.contains_key(id));
-        for used in told {
-            usual.entry(used.range).or_insert(used).follow(used);
-        }
-        for (id, range) in &mut picture.ranges {
-            if let Some(used) = usual.get(id) {
-                (range.bytes, range.requests) = (used.bytes, used.requests);
-            }
-        }
+        add_usage(&mut picture, &mut usual, told, Instant::now());
         Ok(picture)
     }
 
@@ -73,13 +66,20 @@ impl Gatherer {
     fn node_of(&self, record: NodeRecord) -> Node {
         let id = record.member.node;
         let heard = self.heartbeats.borrow().get(&id).copied();
+        // A node of an older version answers no heartbeat: its link says that it is there.
+        let is_linked = || {
+            self.transport
+                .upgrade()
+                .is_some_and(|transport| transport.is_up(id))
+        };
+        let is_there = id == self.node || (heard.is_none() && is_linked());
         let silent = match heard {
-            _ if id == self.node => Duration::ZERO,
+            _ if is_there => Duration::ZERO,
             Some(heard) => heard.asked.elapsed(),
             None => self.started.elapsed(),
         };
         let health = match silent {
-            _ if silent < LIVE && (heard.is_some() || id == self.node) => Health::Live,
+            _ if silent < LIVE && (heard.is_some() || is_there) => Health::Live,
             _ if silent < self.dead_after => Health::Silent(silent.as_secs()),
             _ => Health::Dead,
         };
@@ -118,14 +118,14 @@ impl Gatherer {
         }
     }
 
-    async fn used(&self) -> Vec<usage::Used> {
-        let mut used = self.usage.here();
+    async fn used(&self) -> Vec<(NodeId, Usage)> {
+        let mut used = vec![(self.node, self.usage.here())];
         if let Some(transport) = self.transport.upgrade() {
             let asked = live_peers(&transport).into_iter();
             let mut asked: tokio::task::JoinSet<_> = asked
                 .map(|peer| {
                     let transport = transport.clone();
-                    async move { usage::ask(&transport, peer).await }
+                    async move { Some((peer, usage::ask(&transport, peer).await?)) }
                 })
                 .collect();
             while let Some(Ok(told)) = asked.join_next().await {
@@ -133,6 +133,39 @@ impl Gatherer {
             }
         }
         used
+    }
+}
+
+/// Adds what the nodes tell.
+pub(super) fn add_usage(
+    picture: &mut Picture,
+    usual: &mut BTreeMap<u64, Usual>,
+    told: Vec<(NodeId, Usage)>,
+    now: Instant,
+) {
+    for (node, usage) in told {
+        picture.held.insert(node.0, usage.replicas);
+        for used in usage.led {
+            usual.entry(used.range).or_default().follow(used, now);
+        }
+        for id in usage.barred {
+            picture
+                .ranges
+                .entry(id)
+                .and_modify(|range| range.barred.push(node.0));
+        }
+        for (id, moves) in usage.moves {
+            picture.ranges.entry(id).and_modify(|range| range.moves += moves);
+        }
+    }
+    usual.retain(|id, _| picture.ranges.contains_key(id));
+    for (id, range) in &mut picture.ranges {
+        if let Some(Usual { used, .. }) = usual.get(id) {
+            (range.bytes, range.requests) = (used.bytes, used.requests);
+            range.learners.clone_from(&used.learners);
+        }
+        range.learners.retain(|home| range.homes.contains(home));
+        range.barred.retain(|home| range.homes.contains(home));
     }
 }
 
@@ -155,11 +188,12 @@ pub fn compose(
         }
     }
     Picture {
-        hold: hold(&nodes),
+        hold: hold(&nodes, &ranges),
         nodes,
         ranges,
         running: placement.running,
         settings: placement.settings,
+        ..Picture::default()
     }
 }
 
@@ -174,10 +208,13 @@ fn range_of(known: &KnownRange) -> Range {
     }
 }
 
-/// Why nothing may be moved: who hears only a few nodes may be the one who is cut off, or has just begun.
-fn hold(nodes: &BTreeMap<u64, Node>) -> String {
-    let serving = nodes.values().filter(|node| node.state.serves());
-    let (live, all) = serving.fold((0, 0), |(live, all), node| {
+/// Why nothing may be moved: who hears only a few nodes may be the one who is cut off, or has just begun. Nodes that are gone and
+/// have no replica do not count: over the years they would become the most.
+pub(super) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -> String {
+    let homes: BTreeSet<&u64> = ranges.values().flat_map(|range| &range.homes).collect();
+    let serving = nodes.iter().filter(|(_, node)| node.state.serves());
+    let serving = serving.filter(|(id, node)| node.health == Health::Live || homes.contains(id));
+    let (live, all) = serving.fold((0, 0), |(live, all), (_, node)| {
         (live + usize::from(node.health == Health::Live), all + 1)
     });
     match live * 2 > all {

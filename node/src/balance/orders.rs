@@ -5,10 +5,12 @@ mod nodes;
 mod ranges;
 mod rules;
 
-use super::picture::{Health, Node, Picture};
-use super::plan::META_REPLICAS;
+use super::board::lacks;
+use super::picture::{Health, Node, Picture, Range};
+use super::plan::{META_REPLICAS, USUAL_REPLICAS};
+use super::words;
 use crate::exit::{Code, Failure};
-use crate::meta::{Command, NodeState, Refused, Settings};
+use crate::meta::{Command, JournalKind, NodeState, Refused, Settings};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
 
@@ -129,6 +131,39 @@ pub fn weigh(picture: &Picture, order: &Order) -> Result<Decision, Failure> {
     }
 }
 
+/// What puts it into the journal that an order was refused.
+pub fn refusal(picture: &Picture, order: &Order, why: &Failure) -> Command {
+    let to = |node: &Option<u64>| node.map_or("the best node".to_owned(), |node| format!("node {node}"));
+    let (kind, what) = match order {
+        Order::Range { range, change, .. } => {
+            let what = match change {
+                Change::Add { to: node } => format!("add-replica on {}", to(node)),
+                Change::Remove { from } => format!("remove-replica on node {from}"),
+                Change::Move { from, to: node } => format!("move-replica from node {from} to {}", to(node)),
+                Change::Lead { to: node } => format!("transfer-leader to {}", to(node)),
+                Change::Merge => "merge".to_owned(),
+            };
+            (JournalKind::Operation, format!("range {range}: {what}"))
+        }
+        Order::Node { node, wish } => {
+            let wish = format!("{wish:?}").to_lowercase();
+            (JournalKind::Node, format!("node {node}: {wish}"))
+        }
+        Order::Label { node, .. } => (JournalKind::Node, format!("node {node}: other labels")),
+        Order::Rules(_) => (
+            JournalKind::Settings,
+            format!("other rules than {}", picture.settings),
+        ),
+    };
+    let up = picture.nodes.keys().copied().filter(|node| is_up(picture, *node));
+    let hint = why.hint.as_ref().map(|hint| format!("; {hint}"));
+    Command::Decline {
+        kind,
+        inputs: words::cut(format!("{what}, {BY_HAND}; heard: {}", words::nodes(up))),
+        reason: words::cut(why.message.clone() + &hint.unwrap_or_default()),
+    }
+}
+
 /// The picture as it is once the meta group has done this, as far as nodes and rules go.
 pub fn after(picture: &Picture, command: &Command) -> Picture {
     let mut then = picture.clone();
@@ -159,8 +194,10 @@ fn relabel(node: &mut Node, labels: &BTreeMap<String, Option<String>>) {
 pub(crate) fn wanted(picture: &Picture, range: u64) -> usize {
     let rule = usize::from(picture.settings.replicas);
     let serving = picture.nodes.values().filter(|node| node.state.serves());
+    let serving = serving.filter(|node| lacks(node, &picture.settings).is_none());
     match GroupId(range) {
         GroupId::META if serving.count() >= META_REPLICAS => rule.max(META_REPLICAS),
+        GroupId::META => rule.max(USUAL_REPLICAS),
         _ => rule,
     }
 }
@@ -174,6 +211,11 @@ pub(crate) fn is_majority(count: usize, of: usize) -> bool {
 pub(crate) fn is_up(picture: &Picture, node: u64) -> bool {
     let node = picture.nodes.get(&node);
     node.is_some_and(|node| node.health == Health::Live)
+}
+
+/// Whether the range's replica on the node is there.
+pub(crate) fn answers(picture: &Picture, range: &Range, node: u64) -> bool {
+    is_up(picture, node) && !range.barred.contains(&node)
 }
 
 /// `node 2`, `nodes 2, 4`. Of a long list only the beginning is named.

@@ -1,5 +1,6 @@
 //! What is known when it is decided where replicas and leaders belong. Plain data; field order is the format in which it is sent.
 
+use crate::cluster::fitness::{Fault, described};
 use crate::meta::{NodeState, Operation, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,6 +18,10 @@ pub struct Picture {
     pub settings: Settings,
     /// Why nothing may be moved now; empty: it may.
     pub hold: String,
+    /// How many replicas nodes say that they have, of those that answered. One that was removed counts until it knows.
+    pub held: BTreeMap<u64, u64>,
+    /// Seconds of silence after which a node counts as lost.
+    pub dead_after: u64,
 }
 
 /// A node.
@@ -30,6 +35,13 @@ pub struct Node {
     pub unfit: String,
     /// By name.
     pub labels: BTreeMap<String, String>,
+}
+
+impl Node {
+    /// Its disk is nearly full: it takes no snapshot.
+    pub(super) fn is_full(&self) -> bool {
+        self.unfit.contains(&described(Fault::FullDisk as u8))
+    }
 }
 
 /// Whether a node is there.
@@ -60,4 +72,30 @@ pub struct Range {
     pub next: Option<u64>,
     /// How often it was moved within the last hour only to balance.
     pub moves: u32,
+    /// Homes whose replicas do not vote, as its leader says.
+    pub learners: Vec<u64>,
+    /// Homes whose replicas an audit has barred: they answer nothing.
+    pub barred: Vec<u64>,
+    /// What the scheduler leaves undone for the moment.
+    pub rest: Rest,
+}
+
+/// A range is left alone for a while after something was tried: that may have failed for a reason that only its leader knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rest {
+    /// Anything may be begun.
+    #[default]
+    None,
+    /// Only what must be.
+    FromBalancing,
+    /// Nothing.
+    FromAll,
+}
+
+impl Range {
+    /// Homes whose replicas vote.
+    pub(super) fn voters(&self) -> impl Iterator<Item = u64> + Clone {
+        let homes = self.homes.iter().copied();
+        homes.filter(|home| !self.learners.contains(home))
+    }
 }

@@ -12,6 +12,8 @@ use serde::Serialize;
 
 /// Replicas of the meta group, in a cluster that has as many nodes.
 pub(super) const META_REPLICAS: usize = 5;
+/// In a smaller one, also where ranges have fewer: without it no node joins, and nothing moves.
+pub(super) const USUAL_REPLICAS: usize = 3;
 
 /// What should be begun now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -56,6 +58,7 @@ pub fn wanted(group: GroupId, nodes: usize, replicas: usize) -> usize {
     let usual = replicas.min(nodes).max(1);
     match group {
         GroupId::META if nodes >= META_REPLICAS => usual.max(META_REPLICAS),
+        GroupId::META => usual.max(nodes.min(USUAL_REPLICAS)),
         _ => usual,
     }
 }

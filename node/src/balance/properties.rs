@@ -1,6 +1,6 @@
 //! What no plan may do, whatever the picture.
 
-use super::board::{COMING_MAX, GOING_MAX, MOVES_MAX, TRANSFERS_MAX};
+use super::board::{COMING_MAX, GOING_MAX, MOVES_MAX, SMALL_PER_REPLICA, TRANSFERS_MAX, cost};
 use super::picture::{Health, Node, Picture, Range};
 use super::plan::{Plan, plan};
 use super::tests::{cluster, running};
@@ -87,16 +87,28 @@ fn check_limits(picture: &Picture, plan: &Plan) {
         let goes = goes.filter(|node| is_live(picture, node.0));
         let is_move = step.kind.changes(step.node) != (None, None);
         let is_transfer = step.kind == OperationKind::TransferLeader;
+        let cost = cost(picture.ranges.get(&step.group.0));
         let limits = [
-            (comes.map(|node| ("to a node", node.0)), COMING_MAX),
-            (goes.map(|node| ("from a node", node.0)), GOING_MAX),
-            (is_move.then_some(("moves", 0)), MOVES_MAX),
-            (is_transfer.then_some(("transfers", 0)), TRANSFERS_MAX),
+            (
+                comes.map(|node| ("to a node", node.0)),
+                cost,
+                COMING_MAX * SMALL_PER_REPLICA,
+            ),
+            (
+                goes.map(|node| ("from a node", node.0)),
+                cost,
+                GOING_MAX * SMALL_PER_REPLICA,
+            ),
+            (is_move.then_some(("moves", 0)), 1, MOVES_MAX),
+            (is_transfer.then_some(("transfers", 0)), 1, TRANSFERS_MAX),
         ];
-        for (what, most) in limits.into_iter().filter_map(|(what, most)| Some((what?, most))) {
+        for (what, cost, most) in limits
+            .into_iter()
+            .filter_map(|(what, cost, most)| Some((what?, cost, most)))
+        {
             let count = counts.entry(what).or_default();
-            *count += 1;
-            assert!(*count <= most || !is_new, "{count} {what:?}");
+            assert!(*count < most || !is_new, "{count} {what:?}");
+            *count += cost;
         }
     }
 }
@@ -189,7 +201,7 @@ fn pictures() -> impl Strategy<Value = Picture> {
         ranges: (1..).zip(ranges).collect(),
         running,
         settings,
-        hold: String::new(),
+        ..Picture::default()
     })
 }
 

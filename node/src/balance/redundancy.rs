@@ -1,7 +1,7 @@
 //! How many replicas of the ranges are there, and what may stop without harm: the line `replicas` of `flotilla status`. Pure.
 
-use super::Picture;
-use super::orders::{is_up, named, wanted};
+use super::orders::{answers, counted, is_up, named, wanted};
+use super::{Health, Picture, Range, plan};
 use multiraft::GroupId;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
@@ -24,6 +24,8 @@ pub(crate) struct Redundancy {
     up: usize,
     /// Nodes with replicas that are not.
     down: Vec<u64>,
+    /// When what is missing is back, if anything is.
+    outlook: Option<String>,
 }
 
 impl Redundancy {
@@ -36,14 +38,14 @@ impl Redundancy {
         };
         let (mut needed, mut down) = (BTreeSet::new(), BTreeSet::new());
         for (id, range) in &picture.ranges {
-            let (there, gone): (Vec<u64>, Vec<u64>) =
-                range.homes.iter().partition(|home| is_up(picture, **home));
-            let least = range.homes.len() / 2 + 1;
+            let there: Vec<u64> = range
+                .voters()
+                .filter(|home| answers(picture, range, *home))
+                .collect();
+            let least = range.voters().count() / 2 + 1;
             if GroupId(*id) != GroupId::META {
-                *found
-                    .ranges
-                    .entry(there.len().min(wanted(picture, *id)))
-                    .or_default() += 1;
+                let count = counting(picture, range, wanted(picture, *id));
+                *found.ranges.entry(count).or_default() += 1;
             }
             found.spare = found.spare.min(there.len().saturating_sub(least));
             match there.len().cmp(&least) {
@@ -51,10 +53,13 @@ impl Redundancy {
                 Ordering::Equal => needed.extend(there),
                 Ordering::Greater => {}
             }
-            down.extend(gone);
+            down.extend(range.homes.iter().copied().filter(|home| !is_up(picture, *home)));
         }
         found.needed = needed.into_iter().collect();
         found.down = down.into_iter().collect();
+        if found.lost.is_empty() && found.ranges.keys().any(|there| *there < found.wanted) {
+            found.outlook = outlook(picture, &found.down);
+        }
         found
     }
 
@@ -83,7 +88,8 @@ impl Redundancy {
             let verb = if self.down.len() == 1 { "is" } else { "are" };
             text.push_str(&format!("; {} {verb} down", named("node", &self.down)));
         }
-        format!("{text}; {}", self.bears())
+        let outlook = self.outlook.as_ref().map(|outlook| format!("; {outlook}"));
+        format!("{text}; {}{}", self.bears(), outlook.unwrap_or_default())
     }
 
     fn bears(&self) -> String {
@@ -105,6 +111,42 @@ impl Redundancy {
             "nodesThatMayStop": if self.lost.is_empty() { self.spare } else { 0 },
             "nodesDown": self.down,
         })
+    }
+}
+
+/// Replicas of the range that count. A learner does only while it waits for a companion: otherwise it would vote if it had caught up.
+fn counting(picture: &Picture, range: &Range, wanted: usize) -> usize {
+    let counts = |home: &&u64| range.homes.len() < wanted || !range.learners.contains(home);
+    let homes = range.homes.iter().filter(counts);
+    homes
+        .filter(|home| answers(picture, range, **home))
+        .count()
+        .min(wanted)
+}
+
+/// When the replicas that are missing are back. None: there never were more nodes.
+fn outlook(picture: &Picture, down: &[u64]) -> Option<String> {
+    let running = picture.running.iter().map(|operation| &operation.planned);
+    let coming = running.filter(|planned| planned.kind.changes(planned.node).0.is_some());
+    if let count @ 1.. = coming.count() {
+        return Some(format!(
+            "{} under way (`flotilla ops ls`)",
+            counted(count, "new replica")
+        ));
+    }
+    let (mut then, mut seconds) = (picture.clone(), 0);
+    for (_, node) in then.nodes.iter_mut().filter(|(id, _)| down.contains(id)) {
+        if let Health::Silent(silent) = node.health {
+            seconds = seconds.max(picture.dead_after.saturating_sub(silent));
+        }
+        node.health = Health::Dead;
+    }
+    let plan = plan(&then);
+    match (plan.repairs, plan.blocked.len()) {
+        (0, 0) => None,
+        (0, _) => Some("no other node can take what is missing (`flotilla balance plan`)".to_owned()),
+        _ if seconds == 0 => Some("what is missing is replaced now".to_owned()),
+        _ => Some(format!("what is not back in {seconds} s is replaced")),
     }
 }
 
@@ -139,7 +181,7 @@ mod tests {
         put_down(&mut picture, 3);
         assert_eq!(
             text(&picture),
-            "4 ranges with 2 of 3 replicas; node 3 is down; no node may stop"
+            "4 ranges with 2 of 3 replicas; node 3 is down; no node may stop; no other node can take what is missing (`flotilla balance plan`)"
         );
         put_down(&mut picture, 2);
         assert_eq!(
@@ -148,6 +190,7 @@ mod tests {
         );
         let mut picture = cluster(5, 3);
         put_down(&mut picture, 5);
+        picture.dead_after = 300;
         picture
             .ranges
             .values_mut()
@@ -155,7 +198,7 @@ mod tests {
         picture.ranges.get_mut(&2).unwrap().homes = vec![1, 2, 5];
         assert_eq!(
             text(&picture),
-            "3 ranges with 3 of 3 replicas, 1 with 2; node 5 is down; nodes 1, 2 must not stop"
+            "3 ranges with 3 of 3 replicas, 1 with 2; node 5 is down; nodes 1, 2 must not stop; what is not back in 291 s is replaced"
         );
     }
 }

@@ -1,7 +1,7 @@
 //! What must be moved, whether balancing is paused or not: replicas on nodes that are lost, leave, or lack a label; replicas too many;
 //! replicas that could be farther apart.
 
-use super::board::{Board, COMING_MAX, Flaw, GOING_MAX, MOVES_MAX, Site, lacks};
+use super::board::{Board, Flaw, MOVES_MAX, Site, lacks};
 use super::picture::{Health, Node};
 use super::plan::Plan;
 use super::score::{burden, number};
@@ -76,24 +76,36 @@ pub(super) fn need(board: &Board<'_>, at: usize) -> Result<Option<Need>, String>
         from,
         ends,
     };
-    let flaws = placed.homes.iter().map(|home| (board.nodes[*home].flaw, *home));
+    let flaws = placed.homes.iter().map(|home| (board.flaw(at, *home), *home));
     let worst = flaws.filter_map(|(flaw, home)| Some((flaw?, home))).min();
     if count > board.wanted(at) {
         let from = worst.map_or_else(|| least_useful(board, at), |(_, home)| home);
         let cause = worst.map_or(Cause::Surplus, |(flaw, _)| Cause::Flaw(flaw));
         // Who is silent may come back, and who is there may be needed until that is clear.
-        let is_lost = cause != Cause::Surplus && !board.nodes[from].is_live;
+        let is_lost = cause != Cause::Surplus && !board.answers(at, from);
         return match live < count && !is_lost {
             true => Err(unsure(board, at, from)),
             false => Ok(Some(of(cause, from, true))),
         };
     }
     match worst {
-        Some((flaw, from)) if board.free(at).next().is_none() => Err(nowhere(board, from, flaw)),
+        Some((flaw, from)) if board.free(at).next().is_none() => match is_dispensable(board, at, from) {
+            true => Ok(Some(of(Cause::Flaw(flaw), from, true))),
+            false => Err(nowhere(board, from, flaw)),
+        },
         Some((flaw, from)) => Ok(Some(of(Cause::Flaw(flaw), from, false))),
         None if live < count => Ok(None), // it comes back, or is lost soon
         None => Ok(crowded(board, at).map(|from| of(Cause::Crowded, from, false))),
     }
+}
+
+/// Whether the range bears as many failures without this replica: of an even number one is a learner, which takes its place, or a voter
+/// that adds nothing.
+fn is_dispensable(board: &Board<'_>, at: usize, from: usize) -> bool {
+    let homes = &board.ranges[at].homes;
+    let mut others = homes.iter().filter(|home| **home != from);
+    let is_sound = |home: &usize| board.answers(at, *home) && board.flaw(at, *home).is_none();
+    homes.len() > 2 && homes.len().is_multiple_of(2) && others.all(is_sound)
 }
 
 impl Board<'_> {
@@ -111,7 +123,8 @@ impl Board<'_> {
     }
 }
 
-/// The replica whose loss hurts least: others are in its place, and its node has much to do. Not the leader, if it can be helped.
+/// The replica whose loss hurts least: it does not vote, others are in its place, and its node has much to do. Not the leader, if it can be
+/// helped.
 fn least_useful(board: &Board<'_>, at: usize) -> usize {
     let placed = &board.ranges[at];
     let use_of = |home: &usize| {
@@ -119,7 +132,7 @@ fn least_useful(board: &Board<'_>, at: usize) -> usize {
         let crowd = board.crowd(at, *home, node.place);
         let leads = placed.leader == Some(*home);
         let burden = burden(&node.replicas.weight, &placed.replica);
-        (crowd, !leads, burden, *home)
+        (!board.votes(at, *home), crowd, !leads, burden, *home)
     };
     let worst = placed.homes.iter().copied().max_by_key(use_of);
     worst.expect("it has more than it should")
@@ -149,7 +162,7 @@ fn crowded(board: &Board<'_>, at: usize) -> Option<usize> {
 fn begin(board: &mut Board<'_>, plan: &mut Plan, need: &Need) -> bool {
     let Need { at, from, ends, .. } = *need;
     let sender = board.sender(Some(at), from);
-    if board.nodes[sender].going >= GOING_MAX {
+    if !board.nodes[sender].can_send() {
         return sender == from; // then it waits for others of its kind, which balancing does not hold up
     }
     if ends {
@@ -157,7 +170,11 @@ fn begin(board: &mut Board<'_>, plan: &mut Plan, need: &Need) -> bool {
         let reason = format!(
             "{}. None takes its place: {}",
             because(board, need),
-            enough(board, at)
+            match board.ranges[at].homes.len() > board.wanted(at) {
+                true => enough(board, at),
+                false =>
+                    "no node is free, and the other replicas bear as many failures without it".to_owned(),
+            }
         );
         plan.begin(board, step, known(board, at, &[from]), reason);
         return true;
@@ -169,7 +186,7 @@ fn begin(board: &mut Board<'_>, plan: &mut Plan, need: &Need) -> bool {
         from: NodeId(board.nodes[from].id),
     };
     let reason = format!("{}. {}", because(board, need), chosen(board, at, from, to));
-    let inputs = known(board, at, &[from, to]);
+    let inputs = known(board, at, &[from, to]) + &alternatives(board, at, from, to);
     plan.begin(board, board.planned(at, kind, to), inputs, reason);
     true
 }
@@ -183,11 +200,11 @@ fn target(board: &Board<'_>, need: &Need) -> Option<usize> {
     let rank = |node: &usize| {
         let site = &board.nodes[*node];
         let crowd = board.crowd(need.at, need.from, site.place);
-        let is_full = site.coming >= COMING_MAX;
+        let is_full = !site.can_receive();
         (crowd, is_full, burden(&site.replicas.weight, replica), *node)
     };
     let best = board.free(need.at).filter(fits).min_by_key(rank)?;
-    (board.nodes[best].coming < COMING_MAX).then_some(best)
+    board.nodes[best].can_receive().then_some(best)
 }
 
 fn known(board: &Board<'_>, at: usize, nodes: &[usize]) -> String {
@@ -202,6 +219,32 @@ fn known(board: &Board<'_>, at: usize, nodes: &[usize]) -> String {
         let _ = write!(text, "; node {} has {count} of all ranges", node.id);
     }
     text
+}
+
+/// What else the replica could have gone to, and what spoke against it.
+pub(super) fn alternatives(board: &Board<'_>, at: usize, from: usize, to: usize) -> String {
+    let crowd = |node: usize| board.crowd(at, from, board.nodes[node].place);
+    let others = (0..board.nodes.len()).filter(|node| *node != to && !board.ranges[at].homes.contains(node));
+    let mut others: Vec<usize> = others
+        .filter(|node| board.nodes[*node].node.state != NodeState::Left)
+        .collect();
+    others.sort_by_key(|node| {
+        (
+            !board.nodes[*node].may_take,
+            crowd(*node),
+            board.nodes[*node].replicas.count,
+        )
+    });
+    let against = |node: usize| {
+        let site = &board.nodes[node];
+        let why = obstacle(site.node, board.settings).unwrap_or_else(|| match site.can_receive() {
+            _ if crowd(node) > crowd(to) => "is nearer to the other replicas".to_owned(),
+            false => "receives as much as it may".to_owned(),
+            true => format!("has {}", words::count(site.replicas.count, "replica")),
+        });
+        format!("node {} {why}", site.id)
+    };
+    words::alternatives(others.into_iter().map(against))
 }
 
 /// Why the replica must go.
@@ -222,6 +265,7 @@ fn fault(site: &Site<'_>, settings: &Settings, flaw: Flaw) -> String {
     let id = site.id;
     match flaw {
         Flaw::Dead => format!("node {id} was not heard for so long that it counts as lost"),
+        Flaw::Barred => format!("an audit has barred the replica on node {id}"),
         Flaw::Leaving => format!("node {id} is leaving the cluster"),
         Flaw::Misplaced => match lacks(site.node, settings) {
             Some((name, value)) => format!("node {id} has no label {name}={value}, which is required"),
@@ -270,7 +314,7 @@ fn enough(board: &Board<'_>, at: usize) -> String {
 /// The range has no majority. With half of its replicas it may have one, as one of an even number does not vote.
 fn lost(board: &Board<'_>, at: usize, live: usize) -> String {
     let homes = &board.ranges[at].homes;
-    let down = homes.iter().filter(|home| !board.nodes[**home].is_live);
+    let down = homes.iter().filter(|home| !board.answers(at, **home));
     let sure = match live * 2 == homes.len() {
         true => "may be no majority: then it takes no writes, and its replicas cannot be changed",
         false => "is no majority: it takes no writes, and its replicas cannot be changed",
@@ -285,7 +329,7 @@ fn lost(board: &Board<'_>, at: usize, live: usize) -> String {
 /// There are too many, but one of the others may be lost.
 fn unsure(board: &Board<'_>, at: usize, from: usize) -> String {
     let homes = &board.ranges[at].homes;
-    let silent = homes.iter().filter(|home| !board.nodes[**home].is_live);
+    let silent = homes.iter().filter(|home| !board.answers(at, **home));
     format!(
         "{}, and the one on node {} should go: it stays until {} is there again or counts as lost",
         enough(board, at),
@@ -313,6 +357,7 @@ fn nowhere(board: &Board<'_>, from: usize, flaw: Flaw) -> String {
     };
     let advice = match flaw {
         Flaw::Dead => format!("start node {} again, or add a node", site.id),
+        Flaw::Barred => "add a node, or have it made anew with `flotilla range remove-replica`".to_owned(),
         Flaw::Leaving => format!("add a node, or let node {} stay", site.id),
         Flaw::Misplaced => "add a node that has it, or label one".to_owned(),
     };

@@ -3,11 +3,12 @@
 
 use super::gather::Gatherer;
 use super::merge::{Cold, count};
-use super::picture::Picture;
-use super::plan::plan;
+use super::picture::{Health, Picture, Rest};
+use super::plan::{Blocked, plan};
+use super::{orders, words};
 use crate::cluster::clocks::wall_clock;
 use crate::meta::{
-    Command, Ending, Failed, MetaClient, NodeState, Operation, OperationKind, Refused, Settings,
+    Command, Ending, Failed, JournalKind, MetaClient, NodeState, Operation, OperationKind, Refused, Settings,
 };
 use crate::view::View;
 use multiraft::{GroupId, NodeId};
@@ -24,6 +25,14 @@ const STUCK: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(30);
 /// How long it is remembered that a range was moved.
 const HOUR: Duration = Duration::from_secs(3600);
+/// How long it is remembered that a range was repaired, or blocked.
+const LATELY: Duration = Duration::from_secs(600);
+/// A new leader of the meta group has measured for so long before it balances ranges that are in use.
+const MEASURING: Duration = Duration::from_secs(10);
+/// How long a node that leaves has to drop the replicas that were removed. It may have one that nobody can tell any more.
+const CLEAN_UP: Duration = Duration::from_secs(30);
+/// Entries on blocked ranges that one round writes: they must not push everything else out of the journal.
+const BLOCKS_MAX: usize = 8;
 
 /// Plans while this node leads the meta group.
 pub(crate) struct Scheduler {
@@ -38,13 +47,19 @@ pub struct Planner {
     pub client: MetaClient,
 }
 
-/// What was begun to balance, by range.
+/// What was begun, by range.
 #[derive(Default)]
 pub struct Begun {
     /// When replicas were moved, within the last hour.
     moves: BTreeMap<u64, VecDeque<Instant>>,
-    /// When anything was begun.
+    /// When anything was begun to balance.
     last: BTreeMap<u64, Instant>,
+    /// How many repairs were begun lately, and when the range was last seen busy.
+    repairs: BTreeMap<u64, (u32, Instant)>,
+    /// When it was last seen blocked: the journal has that.
+    blocked: BTreeMap<u64, Instant>,
+    /// Since when the map has no replica on a node that leaves, by node.
+    emptied: BTreeMap<u64, Instant>,
     cold: Cold,
 }
 
@@ -55,6 +70,72 @@ impl Begun {
             !times.is_empty()
         });
         self.last.retain(|_, time| now - *time < PAUSE);
+        self.repairs.retain(|_, (_, time)| now - *time < LATELY);
+        self.blocked.retain(|_, time| now - *time < LATELY);
+    }
+
+    fn counts(&self) -> BTreeMap<u64, u32> {
+        let moves = self.moves.iter();
+        moves.map(|(range, times)| (*range, times.len() as u32)).collect()
+    }
+
+    /// Marks ranges that are left alone, before the plan is made: they must not use up its limits. Repairs that come again and again
+    /// have failed, and each waits twice as long.
+    fn mark(&mut self, picture: &mut Picture, now: Instant) {
+        for operation in &picture.running {
+            let repairs = self.repairs.entry(operation.planned.group.0);
+            repairs.and_modify(|(_, seen)| *seen = now);
+        }
+        for (id, range) in &mut picture.ranges {
+            let moves = self.moves.get(id).map_or(0, VecDeque::len);
+            range.moves = range.moves.max(moves as u32);
+            let waits = |(count, seen): &(u32, Instant)| {
+                now - *seen < PAUSE.min(Duration::from_secs(2_u64.saturating_pow(count - 1) - 1))
+            };
+            if self.repairs.get(id).is_some_and(waits) {
+                range.rest = Rest::FromAll;
+            } else if self.last.contains_key(id) {
+                range.rest = Rest::FromBalancing;
+            }
+        }
+    }
+
+    /// Entries for the journal on ranges that were not blocked before, one for each reason.
+    fn newly_blocked(&mut self, blocked: &[Blocked], now: Instant) -> Vec<Command> {
+        let mut ranges: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        for Blocked { range, why } in blocked {
+            if self.blocked.insert(*range, now).is_none() {
+                ranges.entry(why).or_default().push(*range);
+            }
+        }
+        let entry = |(why, ranges): (&str, Vec<u64>)| Command::Decline {
+            kind: JournalKind::Operation,
+            inputs: format!("replicas of {} should move", orders::named("range", &ranges)),
+            reason: words::cut(why.to_owned()),
+        };
+        ranges.into_iter().take(BLOCKS_MAX).map(entry).collect()
+    }
+
+    /// Nodes that were to leave and have no replica any more, and how that is known. One that is there has said so itself.
+    fn gone(&mut self, picture: &Picture, now: Instant) -> Vec<(u64, String)> {
+        let is_empty = |id: &u64| !picture.ranges.values().any(|range| range.homes.contains(id));
+        let nodes = picture.nodes.iter();
+        let empty: BTreeMap<_, _> = nodes
+            .filter(|(id, node)| node.state == NodeState::Leaving && is_empty(id))
+            .collect();
+        self.emptied.retain(|id, _| empty.contains_key(id));
+        let gone = empty.into_iter().filter_map(|(id, node)| {
+            let since = *self.emptied.entry(*id).or_insert(now);
+            let own = match picture.held.get(id) {
+                Some(0) => "it has dropped its own",
+                _ if node.health != Health::Live => "it is down",
+                _ if now - since < CLEAN_UP => return None,
+                _ => "it did not say that it has dropped its own",
+            };
+            let why = format!("all its replicas are on other nodes, and {own}: it may be switched off");
+            Some((*id, why))
+        });
+        gone.collect()
     }
 }
 
@@ -64,17 +145,25 @@ impl Scheduler {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut begun, mut told) = (Begun::default(), String::new());
+        let mut leads_since = None;
         let planner = Planner {
             client: self.client.clone(),
         };
         loop {
             interval.tick().await;
+            // Also while another node leads: what was moved from here counts there.
+            begun.forget_old(Instant::now());
+            self.gatherer.usage.notes.moved(begun.counts());
             if self.view.leads(GroupId::META).is_none() {
-                begun = Begun::default();
+                (begun.cold, leads_since) = (Cold::default(), None);
                 continue;
             }
             match self.gatherer.picture().await {
-                Ok(picture) => {
+                Ok(mut picture) => {
+                    if leads_since.get_or_insert_with(Instant::now).elapsed() < MEASURING {
+                        let used = picture.ranges.values_mut().filter(|range| range.requests > 0);
+                        used.for_each(|range| range.rest = Rest::FromBalancing);
+                    }
                     if picture.hold != told {
                         told.clone_from(&picture.hold);
                         match &told[..] {
@@ -101,21 +190,20 @@ impl Planner {
         begun: &mut Begun,
         (now, wall): (Instant, u64),
     ) -> Result<(), Failed> {
-        for operation in picture
-            .running
-            .iter()
-            .filter(|operation| is_stuck(operation, wall))
-        {
-            let why = format!("nothing was heard of it for {} minutes", STUCK.as_secs() / 60);
-            self.client.end(operation.id, Ending::Failed, why).await?;
-        }
-        self.let_go(&picture).await?;
-        begun.forget_old(now);
-        for (range, times) in &begun.moves {
-            if let Some(range) = picture.ranges.get_mut(range) {
-                range.moves = times.len() as u32;
+        for operation in &picture.running {
+            if let Some(why) = hopeless(&picture, operation, wall) {
+                match self.client.end(operation.id, Ending::Failed, why).await {
+                    Ok(()) | Err(Failed::Refused(_)) => {} // it has ended meanwhile
+                    Err(why) => return Err(why),
+                }
             }
         }
+        for (id, why) in begun.gone(&picture, now) {
+            self.client.set_node(NodeId(id), NodeState::Left, why).await?;
+            tracing::info!(node = id, "a node has left the cluster, and may be switched off");
+        }
+        begun.forget_old(now);
+        begun.mark(&mut picture, now);
         if picture.settings.ranges == 0 {
             let ranges = u32::try_from(count(&picture)).unwrap_or(u32::MAX);
             let counted = Settings {
@@ -125,6 +213,9 @@ impl Planner {
             self.client.order(&Command::Configure(counted)).await?;
         }
         let mut plan = plan(&picture);
+        for entry in begun.newly_blocked(&plan.blocked, now) {
+            self.client.order(&entry).await?;
+        }
         if plan.steps.is_empty() {
             plan.steps.extend(begun.cold.next(&picture, now));
         }
@@ -141,32 +232,43 @@ impl Planner {
                         begun.moves.entry(group.0).or_default().push_back(now);
                     }
                 }
+                Ok(_) => {
+                    let (count, seen) = begun.repairs.entry(group.0).or_insert((0, now));
+                    (*count, *seen) = (*count + 1, now); // it may fail before the next round sees it
+                }
                 // The map has changed since, or will: the next look plans anew.
-                Ok(_)
-                | Err(Failed::Refused(Refused::Busy { .. } | Refused::Stale { .. } | Refused::Unfit(_))) => {}
+                Err(Failed::Refused(Refused::Busy { .. } | Refused::Stale { .. } | Refused::Unfit(_))) => {}
                 Err(why) => return Err(why),
             }
         }
         Ok(())
     }
+}
 
-    /// Nodes that were to leave and have no replica any more have left.
-    async fn let_go(&self, picture: &Picture) -> Result<(), Failed> {
-        let leaving = picture
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.state == NodeState::Leaving);
-        for (id, _) in leaving {
-            if !picture.ranges.values().any(|range| range.homes.contains(id)) {
-                let why = "all its replicas are on other nodes: it may be switched off".to_owned();
-                self.client.set_node(NodeId(*id), NodeState::Left, why).await?;
-                tracing::info!(node = id, "a node has left the cluster, and may be switched off");
-            }
+/// Why an operation is given up. A learner that it leaves behind is one too many, and goes.
+fn hopeless(picture: &Picture, operation: &Operation, wall: u64) -> Option<String> {
+    if wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64 {
+        return Some(format!(
+            "nothing was heard of it for {} minutes",
+            STUCK.as_secs() / 60
+        ));
+    }
+    let (kind, id) = (operation.planned.kind, operation.planned.node);
+    let (comes, leads) = (
+        kind.changes(id).0.is_some(),
+        kind == OperationKind::TransferLeader,
+    );
+    let node = picture.nodes.get(&id.0).filter(|_| comes || leads)?;
+    match node.state {
+        NodeState::Draining | NodeState::Leaving | NodeState::Left => {
+            Some(format!("node {} is {}", id.0, node.state))
         }
-        Ok(())
+        _ if node.is_full() || (leads && !node.unfit.is_empty()) => {
+            Some(format!("node {} cannot take it: {}", id.0, node.unfit))
+        }
+        _ => None,
     }
 }
 
-fn is_stuck(operation: &Operation, wall: u64) -> bool {
-    wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64
-}
+#[cfg(test)]
+mod tests;

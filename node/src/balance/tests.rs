@@ -2,10 +2,12 @@
 
 use super::board::{COMING_MAX, GOING_MAX};
 use super::explain::Outlook;
+use super::gather::{add_usage, hold};
 use super::picture::{Health, Node, Picture, Range};
 use super::plan::{Plan, plan, wanted};
 use super::properties::check;
 use super::{explain_node, explain_range, forecast};
+use crate::cluster::usage::{Usage, Used};
 use crate::meta::{NodeState, Operation, OperationKind, OperationState, Planned};
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -448,5 +450,116 @@ fn a_node_says_what_keeps_it_from_leaving() {
             .iter()
             .all(|kept| kept.next.state == Outlook::Blocked),
         "{told:?}"
+    );
+}
+
+fn range(picture: &mut Picture, id: u64) -> &mut Range {
+    picture.ranges.get_mut(&id).expect("it is there")
+}
+
+/// With the meta group on these nodes.
+fn with_meta(picture: Picture, homes: &[u64]) -> Picture {
+    let mut picture = with(picture, &[homes]);
+    let meta = picture.ranges.remove(&2).expect("just made");
+    picture.ranges.insert(1, meta);
+    picture
+}
+
+#[test]
+fn nodes_that_were_lost_and_replaced_hold_nothing_up() {
+    let mut picture = with(cluster(&["a"; 6]), &[&[1, 4, 5]]);
+    (1..=3).for_each(|id| node(&mut picture, id).health = Health::Dead);
+    assert_eq!(hold(&picture.nodes, &picture.ranges), "");
+    node(&mut picture, 4).health = Health::Silent(9);
+    assert!(hold(&picture.nodes, &picture.ranges).contains("only 2 of 4"));
+}
+
+#[test]
+fn a_lost_voter_makes_way_for_the_learner_that_is_there() {
+    let mut picture = with_meta(cluster(&["a"; 5]), &[1, 2, 4, 5]);
+    (3..=4).for_each(|id| node(&mut picture, id).health = Health::Dead);
+    assert_eq!(repairs(&picture), ["1: -4"]);
+}
+
+#[test]
+fn the_meta_group_counts_the_nodes_that_can_have_it_and_keeps_three_replicas() {
+    let mut picture = with_meta(cluster(&["a", "a", "a", "b", "b", "b"]), &[1, 2, 3, 4, 5]);
+    picture.settings.require = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
+    assert_eq!(forecast(&picture, 10).1.ranges[&1].homes, [1, 2, 3]);
+    assert_eq!([1, 3, 4].map(|nodes| wanted(GroupId::META, nodes, 1)), [1, 3, 3]);
+}
+
+#[test]
+fn a_learner_is_the_one_too_many_and_is_not_asked_to_lead() {
+    let mut picture = with(cluster(&["a"; 4]), &[&[1, 2, 3, 4], &[1, 2, 3]]);
+    range(&mut picture, 2).learners = vec![4];
+    assert_eq!(repairs(&picture), ["2: -4"]);
+    let mut two = with(cluster(&["a"; 2]), &[&[1_u64, 2][..]; 8]);
+    two.ranges.values_mut().for_each(|range| range.learners = vec![2]);
+    assert_eq!(plan(&two).steps, []);
+}
+
+#[test]
+fn a_barred_replica_is_replaced_where_another_node_can_have_it() {
+    let mut picture = with_equal(cluster(&["a"; 4]), 1);
+    range(&mut picture, 2).barred = vec![2];
+    assert_eq!(repairs(&picture), ["2: 2 -> 4"]);
+    picture.nodes.remove(&4);
+    assert!(blocked(&picture).contains("an audit has barred the replica on node 2"));
+}
+
+#[test]
+fn more_small_ranges_move_at_a_time() {
+    let mut picture = with_equal(cluster(&["a"; 4]), 100);
+    picture
+        .ranges
+        .values_mut()
+        .for_each(|range| range.bytes = 1 << 20);
+    node(&mut picture, 3).state = NodeState::Leaving;
+    assert_eq!(repairs(&picture).len(), 16);
+}
+
+#[test]
+fn a_move_names_the_nodes_that_it_did_not_choose() {
+    let mut picture = with(cluster(&["a", "b", "c", "c", "a", "c"]), &[&[1, 2, 3]]);
+    node(&mut picture, 3).health = Health::Dead;
+    node(&mut picture, 6).state = NodeState::Leaving;
+    let inputs = &plan(&picture).steps[0].inputs;
+    let others = "alternatives: node 5 is nearer to the other replicas, node 6 is leaving the cluster";
+    assert!(inputs.ends_with(others), "{inputs}");
+}
+
+#[test]
+fn moves_of_all_who_led_the_meta_group_count_together_and_roles_are_known() {
+    let mut picture = with_equal(cluster(&["a"; 3]), 1);
+    let moved = |count| Usage {
+        moves: BTreeMap::from([(2, count)]),
+        ..Usage::default()
+    };
+    let led = vec![Used {
+        range: 2,
+        learners: vec![3, 9],
+        ..Used::default()
+    }];
+    let told = vec![
+        (NodeId(1), Usage { led, ..moved(1) }),
+        (
+            NodeId(2),
+            Usage {
+                barred: vec![2],
+                ..moved(2)
+            },
+        ),
+    ];
+    add_usage(
+        &mut picture,
+        &mut BTreeMap::new(),
+        told,
+        std::time::Instant::now(),
+    );
+    let found = &picture.ranges[&2];
+    assert_eq!(
+        (found.moves, &found.learners[..], &found.barred[..]),
+        (3, &[3][..], &[2][..])
     );
 }

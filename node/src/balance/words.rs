@@ -4,6 +4,7 @@ use crate::meta::limits::TEXT_BYTES_MAX;
 
 /// So many nodes of a list are named.
 const NAMED_MAX: usize = 8;
+const ALTERNATIVES_MAX: usize = 4;
 /// The meta group refuses longer texts; some bytes are for what is said around them.
 const LONGEST: usize = TEXT_BYTES_MAX - 64;
 
@@ -18,6 +19,14 @@ pub(super) fn nodes(ids: impl IntoIterator<Item = u64>) -> String {
             format!("nodes {} and {more} more", ids[..NAMED_MAX].join(", "))
         }
         [first @ .., last] => format!("nodes {} and {last}", first.join(", ")),
+    }
+}
+
+/// `; alternatives: node 4 has 9 replicas, node 5 is leaving`: the first few.
+pub(super) fn alternatives(others: impl Iterator<Item = String>) -> String {
+    match others.take(ALTERNATIVES_MAX).collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => "; alternatives: none".to_owned(),
+        some => format!("; alternatives: {some}"),
     }
 }
 

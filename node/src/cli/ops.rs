@@ -27,7 +27,7 @@ pub(super) enum OpsCommand {
     /// Wait until an operation ends, for as long as --timeout says; exit code 1 if it failed or was cancelled.
     Wait(ShowArguments),
     /// Give up an operation that is under way. What it did so far stays.
-    Cancel(ShowArguments),
+    Cancel(CancelArguments),
 }
 
 #[derive(Debug, Args)]
@@ -45,6 +45,15 @@ pub(super) struct ShowArguments {
     id: u64,
     #[command(flatten)]
     connection: ConnectArguments,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CancelArguments {
+    /// Only show the operation that would be given up, or say why it cannot be.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    which: ShowArguments,
 }
 
 pub(super) fn run(command: &OpsCommand, output: Format) -> Result<(), Failure> {
@@ -66,10 +75,13 @@ pub(super) fn run(command: &OpsCommand, output: Format) -> Result<(), Failure> {
             output::print(&render_one(&operation, now(), output));
             check(&operation)
         }
-        OpsCommand::Cancel(arguments) => {
-            let cancel = async |client| cancel(&client, arguments.id).await;
-            let operation = with_client(&arguments.connection, cancel)?;
+        OpsCommand::Cancel(CancelArguments { dry_run, which }) => {
+            let cancel = async |client| cancel(&client, which.id, *dry_run).await;
+            let operation = with_client(&which.connection, cancel)?;
             output::print(&render_one(&operation, now(), output));
+            if *dry_run {
+                output::remark("dry run: nothing was changed");
+            }
             Ok(())
         }
     }
@@ -115,7 +127,7 @@ pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
     }
 }
 
-async fn cancel(client: &Client, id: u64) -> Result<Operation, Failure> {
+async fn cancel(client: &Client, id: u64, is_dry: bool) -> Result<Operation, Failure> {
     if let Some(Operation { state, step, .. }) = ended(client, id).await? {
         let why = format!("operation {id} has ended already: {state}, {step}");
         return Err(Failure::new(Code::Conflict, why));
@@ -125,7 +137,9 @@ async fn cancel(client: &Client, id: u64) -> Result<Operation, Failure> {
         ending: Ending::Cancelled,
         reason: "by an operator".to_owned(),
     };
-    order::send(client, &command).await?;
+    if !is_dry {
+        order::send(client, &command).await?;
+    }
     one(client, id).await
 }
 

@@ -5,7 +5,7 @@ use super::connect::{ConnectArguments, failure, with_client};
 use super::meta::not_understood;
 use super::output::{self, Format, json_list};
 use crate::balance::Picture;
-use crate::balance::orders::{Order, weigh};
+use crate::balance::orders::{Order, refusal, weigh};
 use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Command, Refused};
 use crate::options::values;
@@ -99,7 +99,15 @@ pub(super) fn run(order: &Order, arguments: &OrderArguments, output: Format) -> 
 
 /// Weighs an order, and sends it unless it is a dry run.
 pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result<Given, Failure> {
-    let decision = weigh(&picture(client).await?, order)?;
+    let picture = picture(client).await?;
+    let weighed = weigh(&picture, order);
+    if let Err(why) = &weighed
+        && !is_dry
+    {
+        // The operator is told why, whether the journal takes it or not.
+        let _ = tokio::time::timeout(GLANCE, send(client, &refusal(&picture, order, why))).await;
+    }
+    let decision = weighed?;
     let operation = match &decision.command {
         Some(command) if !is_dry => send(client, command).await?,
         _ => None,

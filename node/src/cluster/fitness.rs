@@ -15,6 +15,8 @@ pub(crate) enum Fault {
     SlowDisk = 2,
     /// Its wall clock is far from those of most others.
     Clock = 4,
+    /// Its process is about to end.
+    Stopping = 8,
 }
 
 /// How one node does. All clones of the `Arc` around it are one.
@@ -65,6 +67,7 @@ pub(crate) fn described(faults: u8) -> String {
         (Fault::FullDisk, "its disk is nearly full"),
         (Fault::SlowDisk, "its disk is slow"),
         (Fault::Clock, "its clock is wrong"),
+        (Fault::Stopping, "it is stopping"),
     ];
     let told = words.iter().filter(|(fault, _)| faults & *fault as u8 != 0);
     told.map(|(_, words)| *words).collect::<Vec<_>>().join(", ")

@@ -89,6 +89,12 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             Command::SetNode { node, state, reason } => self.set_node(node, state, reason),
             Command::Label { node, labels } => self.label(node, labels),
             Command::Configure(settings) => self.configure(settings),
+            Command::Decline { kind, inputs, reason } => {
+                check_text(&inputs)?;
+                check_text(&reason)?;
+                self.note(kind, false, inputs, reason);
+                Ok(Answer::Done)
+            }
             Command::Merged { group, into } => {
                 map::end(self.state, &mut self.ledger, group);
                 rows::put(self.state, rows::numbered(Table::Merged, group.0), &into.0);

@@ -1,7 +1,7 @@
 //! The writes of the meta group's log: types and their encoding. What they do is in `apply.rs`.
 
 use super::encoding::{self, Described, Undecodable, group_id, node_id};
-use super::record::{Ending, Member, NodeState, OperationKind, Planned, Settings};
+use super::record::{Ending, JournalKind, Member, NodeState, OperationKind, Planned, Settings};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -103,6 +103,16 @@ pub enum Command {
         #[serde(with = "group_id")]
         into: GroupId,
     },
+    /// Something is not done that an operator wants, or that should be. It was weighed elsewhere, and is only written into the journal.
+    /// Answers `Done`.
+    Decline {
+        /// What it was about.
+        kind: JournalKind,
+        /// What was wanted, and what was known.
+        inputs: String,
+        /// Why not.
+        reason: String,
+    },
 }
 
 /// A range as its leader reports it.
@@ -127,6 +137,7 @@ impl Command {
             Command::SetNode { .. }
             | Command::Label { .. }
             | Command::Configure(_)
+            | Command::Decline { .. }
             | Command::Merged { .. } => true,
             _ => false,
         };
@@ -142,6 +153,7 @@ impl Command {
                 | Command::SetNode { .. }
                 | Command::Label { .. }
                 | Command::Configure(_)
+                | Command::Decline { .. }
         )
     }
 

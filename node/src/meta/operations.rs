@@ -10,6 +10,11 @@ use crate::kv::State;
 use multiraft::{GroupId, NodeId};
 use std::ops::{Bound, ControlFlow};
 
+/// Whether older nodes know operations of this kind: then the rows must come out as theirs do, those of the journal too.
+fn is_of_first_rules(kind: OperationKind) -> bool {
+    matches!(kind, OperationKind::AddReplica | OperationKind::SplitRange)
+}
+
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Begins an operation. The same plan again, after an answer was lost, is the same operation.
     pub(super) fn begin_operation(&mut self, planned: Planned) -> Outcome {
@@ -34,7 +39,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 Ok(Answer::Begun(id))
             }
             Err(refused) => {
-                self.note(JournalKind::Operation, false, what, refused.to_string());
+                let inputs = match is_of_first_rules(kind) {
+                    true => what,
+                    false => format!("{what}: {}", planned.inputs),
+                };
+                self.note(JournalKind::Operation, false, inputs, refused.to_string());
                 Err(refused)
             }
         }
@@ -67,6 +76,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let Planned {
             kind, group, node, ..
         } = *planned;
+        if is_of_first_rules(kind) {
+            return Ok(());
+        }
         let known = rows::known(self.state, group);
         let known = known.ok_or_else(|| Refused::Unfit(format!("there is no range {}", group.0)))?;
         if let OperationKind::MergeRange { into } = kind {
@@ -75,7 +87,6 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let has = |node| known.range.replica_on(node).is_some();
         let lacks = |node: NodeId| format!("range {} has no replica on node {}", group.0, node.0);
         match kind {
-            OperationKind::AddReplica | OperationKind::SplitRange => Ok(()),
             OperationKind::RemoveReplica | OperationKind::TransferLeader if !has(node) => Err(lacks(node)),
             OperationKind::MoveReplica { from } if !has(from) => Err(lacks(from)),
             OperationKind::MoveReplica { .. } if has(node) => Err(format!(

@@ -1,12 +1,16 @@
 //! What `replicate.rs` needs of its own node: the replicas here, links, and time. The simulator plays them.
 
+use crate::cluster::fitness::Fault;
+use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::usage::Notes;
 use crate::cluster::{gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use multiraft::host::{Failure, Rafts};
 use multiraft::{GroupId, MemberChange, NodeId, ReplicaId, Status};
 use std::collections::BTreeSet;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use transport_quic::Transport;
 
 /// How often to look whether the next step can be taken.
@@ -27,6 +31,10 @@ pub trait Local {
     fn transfer(&self, group: GroupId, heir: ReplicaId) -> impl Future<Output = Result<(), Failure>>;
     /// The other nodes that there is a link to.
     fn live(&self) -> BTreeSet<NodeId>;
+    /// The other nodes that say that their disks are nearly full.
+    fn full(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
     /// Whether this one of them says that it has a link to each of the others.
     fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
 }
@@ -35,6 +43,9 @@ pub trait Local {
 pub(crate) struct Process {
     pub(crate) rafts: Rafts,
     pub(crate) transport: Weak<Transport>,
+    pub(crate) heartbeats: watch::Receiver<Heartbeats>,
+    /// Hears who votes: every group is looked at when it gets its leader here, and after each change of its members.
+    pub(crate) notes: Arc<Notes>,
 }
 
 impl Local for Process {
@@ -48,7 +59,9 @@ impl Local for Process {
 
     async fn status(&self, group: GroupId) -> Option<Status> {
         let until = Instant::now() + STATUS_TIMEOUT;
-        told(Some(self.rafts.of(group).metrics()), until).await
+        let status = told(Some(self.rafts.of(group).metrics()), until).await?;
+        self.notes.members(group, &status.membership);
+        Some(status)
     }
 
     async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {
@@ -62,6 +75,14 @@ impl Local for Process {
     fn live(&self) -> BTreeSet<NodeId> {
         let live = self.transport.upgrade().map(|transport| live_peers(&transport));
         live.unwrap_or_default()
+    }
+
+    fn full(&self) -> BTreeSet<NodeId> {
+        let heartbeats = self.heartbeats.borrow();
+        let full = heartbeats
+            .iter()
+            .filter(|(_, heard)| heard.condition.faults & Fault::FullDisk as u8 != 0);
+        full.map(|(node, _)| *node).collect()
     }
 
     async fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> bool {

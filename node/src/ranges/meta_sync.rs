@@ -25,6 +25,8 @@ use transport_quic::{By, LinkState, LinkStats, MUST_END, Refusal, Transport};
 
 /// How often to ask for news of the fleet, and after what time to try again what failed.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How often to ask what is to be moved while something is: the scheduler begins more as soon as that has ended.
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 /// What changes within this time is reported together.
 const GATHER: Duration = Duration::from_millis(100);
 /// Who knows a node calls it at least this often; twice that is enough.
@@ -144,11 +146,29 @@ impl MetaSync {
                 )) => {
                     leave(self.member.node, &why.to_string());
                 }
-                Err(why) => tracing::debug!(node = self.member.node.0, %why, "the meta group is asked again"),
+                Err(why) => {
+                    tracing::debug!(node = self.member.node.0, %why, "the meta group is asked again");
+                    // It may have left all nodes that it is looked for on: the others know where it is.
+                    self.strangers.notify_one();
+                }
                 Ok(()) => {}
             }
-            tokio::time::sleep(INTERVAL).await; // pace: between two visits
+            self.pause().await;
         }
+    }
+
+    /// Until the next visit.
+    async fn pause(&self) {
+        let until = Instant::now() + INTERVAL;
+        let is_busy = |placement: &Placement| !placement.running.is_empty();
+        while self.placement.borrow().as_ref().is_some_and(is_busy) && Instant::now() + BUSY_INTERVAL < until
+        {
+            tokio::time::sleep(BUSY_INTERVAL).await; // pace: see there
+            if let Ok(placement) = self.client.placement().await {
+                self.placement.send_replace(Some(placement));
+            }
+        }
+        tokio::time::sleep_until(until.into()).await; // pace: between two visits
     }
 
     /// A node that the others know by another disk has forgotten what it promised them. They do not let it near them, so that it can do

@@ -14,11 +14,13 @@ pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const STATUS_LOOK: Duration = Duration::from_millis(1);
 const STATUS_LOOKS: usize = 20;
 
-/// Asks a voter on one of these nodes to lead each group that this node leads.
-pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>) {
+/// Asks a voter on one of the live nodes to lead each group that this node leads: on a fit one, where there is any.
+pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: &BTreeSet<NodeId>) {
     for group in view.led_here_with(live) {
         let status = status_of(&host.raft(group));
-        if let Some(target) = status.and_then(|status| heir(group, &status, live)) {
+        if let Some(target) =
+            status.and_then(|status| heir(group, &status, fit).or_else(|| heir(group, &status, live)))
+        {
             host.intake().order(Control::Transfer {
                 group,
                 target,

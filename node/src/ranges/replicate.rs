@@ -14,7 +14,7 @@ use crate::meta::{
 };
 use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::{Merger, Stopped};
-use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete};
+use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete, fence};
 use crate::view::View;
 use multiraft::host::Failure;
 use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Status};
@@ -32,6 +32,10 @@ pub const LATER: Duration = Duration::from_secs(5);
 const LINK_PATIENCE: Duration = Duration::from_secs(10);
 /// How often another node is asked to lead before the operation fails.
 const HAND_OVERS_MAX: u32 = 3;
+/// From one time to the next: a hand-over may take an election timeout, and writes wait meanwhile.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
+/// An operation that is not done after so long is given up. Many snapshots may be sent before its own.
+const OPERATION_MAX: Duration = Duration::from_secs(3600);
 /// How often the meta group hears that something goes on.
 const NEWS: Duration = Duration::from_secs(60);
 
@@ -69,12 +73,42 @@ pub struct Recent {
 /// What is being done for one range.
 #[derive(Default)]
 struct Task {
+    /// The operation, if there is one.
+    operation: Option<u64>,
+    /// When it was taken up here.
+    since: Option<Instant>,
     /// Since then learners could vote, but for links between the nodes.
     caught_up: Option<Instant>,
     /// When the meta group was told of it last.
     told: Option<Instant>,
     /// So often another node was asked to lead.
     hand_overs: u32,
+    /// When that was last.
+    asked: Option<Instant>,
+}
+
+impl Task {
+    /// This is being done now. False: for too long. Without an operation the range only makes room for others, and is looked at again.
+    fn goes_on(&mut self, operation: Option<u64>, now: Instant) -> bool {
+        if self.operation != operation {
+            *self = Task {
+                operation,
+                ..Task::default()
+            };
+        }
+        now - *self.since.get_or_insert(now) < operation.map_or(NEWS, |_| OPERATION_MAX)
+    }
+
+    /// Whether another node is asked to lead now.
+    fn may_ask(&self, now: Instant) -> Result<bool, String> {
+        match self.asked {
+            Some(asked) if now - asked < HAND_OVER_PAUSE => Ok(false),
+            _ if self.hand_overs == HAND_OVERS_MAX => {
+                Err("the replica that was to lead did not take over".to_owned())
+            }
+            _ => Ok(true),
+        }
+    }
 }
 
 impl Replicator<Process> {
@@ -169,24 +203,28 @@ impl<L: Local> Replicator<L> {
         }
         let mut task = Task::default();
         while self.view.leads(group).is_some() {
+            // Before the members: a change that comes between the two must not look like somebody else's.
+            let generation = self.view.of(group).map_or(0, |range| range.generation);
             let Some(status) = self.local.status(group).await else {
                 return false;
             };
-            let (nodes, operation) = (self.nodes(), self.operation(group));
+            let operation = self.operation(group);
             if let Some(settled) = self.merge(group, operation.as_ref()).await {
                 return settled;
             }
-            let step = match &operation {
-                Some(operation) => carry_out(&operation.planned, &status, &nodes),
-                None => complete(group, &status, &nodes),
-            };
+            let step = self.step(group, generation, &status, operation.as_ref());
             if step == Step::Nothing || step == Step::Nobody {
                 return step == Step::Nothing;
             }
-            if let Err(why) = self
-                .take(group, &status, &mut task, operation.as_ref(), step)
-                .await
+            let taken = match task.goes_on(operation.as_ref().map(|operation| operation.id), self.local.now())
             {
+                true => {
+                    self.take(group, &status, &mut task, operation.as_ref(), step)
+                        .await
+                }
+                false => Err("it took too long: a replica does not catch up".to_owned()),
+            };
+            if let Err(why) = taken {
                 tracing::debug!(%group, %why, "its replicas are changed later");
                 if let Some(operation) = operation {
                     self.end(&operation, Ending::Failed, &why).await;
@@ -196,6 +234,22 @@ impl<L: Local> Replicator<L> {
             self.local.pause().await;
         }
         true // the range has another leader, which goes on
+    }
+
+    fn step(&self, group: GroupId, generation: u64, status: &Status, operation: Option<&Operation>) -> Step {
+        let mut nodes = self.nodes();
+        if let Some(Operation { planned, .. }) = operation {
+            return fence(planned, generation, status).unwrap_or_else(|| carry_out(planned, status, &nodes));
+        }
+        // Replicas are counted only to choose a node: that walks over all ranges, and after a start all ranges come here.
+        if let Step::Add(..) = complete(group, status, &nodes) {
+            for range in self.view.routes().descriptors() {
+                for home in range.replicas.values() {
+                    nodes.replicas.entry(*home).and_modify(|count| *count += 1);
+                }
+            }
+        }
+        complete(group, status, &nodes)
     }
 
     /// A range that is to merge, or was frozen for that, is looked after before its members are. None: it is neither.
@@ -258,11 +312,10 @@ impl<L: Local> Replicator<L> {
                 return Ok(());
             }
             Step::HandOver(heir) => {
-                // Writes wait while somebody is asked.
-                if task.hand_overs == HAND_OVERS_MAX {
-                    return Err("the replica that was to lead did not take over".to_owned());
+                let now = self.local.now();
+                if task.may_ask(now)? && self.local.transfer(group, heir).await.is_ok() {
+                    (task.hand_overs, task.asked) = (task.hand_overs + 1, Some(now));
                 }
-                task.hand_overs += u32::from(self.local.transfer(group, heir).await.is_ok());
                 return Ok(());
             }
             Step::Add(node, reason) => {
@@ -270,8 +323,11 @@ impl<L: Local> Replicator<L> {
                     return self.begin(group, status, node, reason).await;
                 }
                 // Fresh from the meta group: above every id that the range ever had, whoever led it.
-                let fresh = self.client.grant(self.node, 1).await;
-                let fresh = fresh.map_err(|why| why.to_string())?;
+                let fresh = match self.client.grant(self.node, 1).await {
+                    Ok(fresh) => fresh,
+                    Err(Failed::Unavailable(_) | Failed::Unknown) => return Ok(()), // it elects a leader
+                    Err(why) => return Err(why.to_string()),
+                };
                 vec![MemberChange::Add(ReplicaId(fresh.start), node)]
             }
             Step::Change(changes) => changes,
@@ -337,7 +393,8 @@ impl<L: Local> Replicator<L> {
             reason,
         };
         match self.client.begin(planned.clone()).await {
-            Err(Failed::Refused(Refused::Busy { .. } | Refused::Stale { .. })) => Ok(()),
+            Err(Failed::Refused(Refused::Busy { id })) => self.adopt(id).await,
+            Err(Failed::Refused(Refused::Stale { .. })) => Ok(()),
             Err(why) => Err(why.to_string()),
             Ok(id) => {
                 let operation = Operation {
@@ -354,6 +411,18 @@ impl<L: Local> Replicator<L> {
         }
     }
 
+    /// Takes up what an earlier leader of the range began. A meta group that is led by an older version does not tell of it unasked.
+    async fn adopt(&self, id: u64) -> Result<(), String> {
+        let operations = self.client.operations().await.map_err(|why| why.to_string())?;
+        let found = operations.into_iter().find(|operation| operation.id == id);
+        if let Some(operation) = found.filter(|operation| operation.state == OperationState::Running)
+            && operation.planned.kind == OperationKind::AddReplica
+        {
+            self.recent().begun.insert(operation.planned.group, operation);
+        }
+        Ok(())
+    }
+
     async fn end(&self, operation: &Operation, ending: Ending, why: &str) {
         match self.client.end(operation.id, ending, why.to_owned()).await {
             Ok(()) | Err(Failed::Refused(_)) => {
@@ -365,6 +434,7 @@ impl<L: Local> Replicator<L> {
         }
     }
 
+    /// Their replicas are not counted yet.
     fn nodes(&self) -> Nodes {
         let (fleet, placement) = (self.fleet.borrow(), self.placement.borrow());
         let settings = placement.as_ref().map(|placement| placement.settings.clone());
@@ -377,23 +447,20 @@ impl<L: Local> Replicator<L> {
         };
         let mut live = self.local.live();
         live.insert(self.node);
+        let full = self.local.full();
         let (mut places, mut replicas) = (BTreeMap::new(), BTreeMap::new());
         for node in serving.filter(|node| fits(&node.member.labels)) {
             let (id, labels) = (node.member.node, &node.member.labels);
             let values = settings.spread.iter().map(|label| labels.get(label).cloned());
             places.insert(id, values.collect());
-            if live.contains(&id) && node.state == NodeState::Joined {
+            if live.contains(&id) && !full.contains(&id) && node.state == NodeState::Joined {
                 replicas.insert(id, 0);
-            }
-        }
-        for range in self.view.routes().descriptors() {
-            for home in range.replicas.values() {
-                replicas.entry(*home).and_modify(|count| *count += 1);
             }
         }
         Nodes {
             places,
             replicas,
+            full,
             wanted: usize::from(settings.replicas),
         }
     }
@@ -408,7 +475,26 @@ fn passes(why: Failure) -> bool {
             | Failure::Refused(
                 Refusal::NotLeader(_)
                     | Refusal::Stopping
+                    | Refusal::Overloaded
                     | Refusal::Change(Behind(_) | InFlight | QuorumInactive | TermNotCommitted)
             )
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
+        let (mut task, start) = (Task::default(), Instant::now());
+        assert!(task.goes_on(Some(1), start));
+        (task.hand_overs, task.asked) = (HAND_OVERS_MAX, Some(start));
+        assert_eq!(task.may_ask(start + Duration::from_millis(300)), Ok(false));
+        assert!(task.may_ask(start + HAND_OVER_PAUSE).is_err());
+        assert!(!task.goes_on(Some(1), start + OPERATION_MAX));
+        assert!(task.goes_on(Some(2), start + OPERATION_MAX));
+        assert_eq!(task.may_ask(start + OPERATION_MAX), Ok(true));
+        assert!(passes(Failure::Refused(Refusal::Overloaded)));
+    }
 }

@@ -76,14 +76,10 @@ impl StepAside {
         let writes = &self.metrics.storage.commit_duration;
         let took = disk.measure(writes.get_sample_sum(), writes.get_sample_count());
         self.fitness.set_log_write(took);
-        let heard: Vec<Condition> = self.heard().map(|(_, condition)| condition).collect();
-        // One at a time: the others need somebody to lead.
-        let is_other = heard
-            .iter()
-            .any(|other| other.faults & Fault::SlowDisk as u8 != 0);
-        let others = heard
-            .iter()
-            .map(|other| Duration::from_micros(other.log_write_us.into()));
+        let is_other = yields(self.node, self.heard());
+        let others = self
+            .heard()
+            .map(|(_, other)| Duration::from_micros(other.log_write_us.into()));
         let is_slow = disk.look(others.collect());
         self.fitness.set(Fault::SlowDisk, is_slow && !is_other);
     }
@@ -154,5 +150,25 @@ impl StepAside {
         for group in self.view.led().into_keys() {
             self.rafts.of(group).delay_campaigns(delay);
         }
+    }
+}
+
+/// One slow disk at a time: the others need somebody to lead. Two that gave way to each other would come and go together for ever.
+fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) -> bool {
+    heard.any(|(other, condition)| other < node && condition.faults & Fault::SlowDisk as u8 != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_slow_disks_always_the_same_one_steps_aside() {
+        let slow = Condition {
+            faults: Fault::SlowDisk as u8,
+            log_write_us: 400_000,
+        };
+        let yields = |node, other| yields(NodeId(node), [(NodeId(other), slow)].into_iter());
+        assert_eq!([yields(1, 2), yields(2, 1)], [false, true]);
     }
 }

@@ -10,6 +10,7 @@
 use crate::balance::wanted;
 use crate::meta::{Ending, OperationKind, Planned};
 use multiraft::{GroupId, Index, MemberChange, Membership, NodeId, ReplicaId, Sending, Status};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(super) struct Nodes {
     pub(super) places: Places,
     /// Replicas of all ranges; only of nodes that can be reached, and take more.
     pub(super) replicas: BTreeMap<NodeId, usize>,
+    /// Their disks are nearly full: they take no snapshot.
+    pub(super) full: BTreeSet<NodeId>,
     /// Replicas that a range has, where there are as many nodes.
     pub(super) wanted: usize,
 }
@@ -82,6 +85,18 @@ impl<'a> Group<'a> {
         peer.is_some_and(|peer| peer.silent > PATIENCE)
     }
 
+    /// A learner that will not catch up.
+    fn hopeless(&self, nodes: &Nodes) -> Option<ReplicaId> {
+        let is_full = |id: &ReplicaId| {
+            self.membership
+                .nodes
+                .get(id)
+                .is_some_and(|home| nodes.full.contains(home))
+        };
+        let mut learners = self.membership.learners.iter().copied();
+        learners.find(|id| self.is_lost(*id) || (is_full(id) && !self.follows(*id)))
+    }
+
     /// Who leads when this replica does not any more: the one that is nearest to the end of the log.
     fn heir(&self) -> Option<ReplicaId> {
         let voters = self
@@ -90,6 +105,27 @@ impl<'a> Group<'a> {
             .iter()
             .filter(|peer| self.votes(peer.id) && self.follows(peer.id));
         voters.max_by_key(|peer| peer.matched).map(|peer| peer.id)
+    }
+}
+
+/// What keeps an operation from its first step in a range that has this generation as applied. It was planned from a map that may have been
+/// late: a replica that was one too many there may be needed. Later steps follow from the first, which changed the generation itself.
+pub(super) fn fence(planned: &Planned, generation: u64, status: &Status) -> Option<Step> {
+    let group = Group::of(status);
+    let is_member = group.on(planned.node).is_some();
+    let is_first = match planned.kind {
+        OperationKind::RemoveReplica => is_member && !group.membership.is_joint(),
+        OperationKind::AddReplica | OperationKind::MoveReplica { .. } => !is_member,
+        _ => false,
+    };
+    let then = planned.generation;
+    match generation.cmp(&then) {
+        Ordering::Less if is_first => Some(Step::Wait),
+        Ordering::Greater if is_first => {
+            let why = format!("it was planned for generation {then}, and the range has {generation} by now");
+            Some(Step::End(Ending::Failed, why))
+        }
+        _ => None,
     }
 }
 
@@ -121,7 +157,7 @@ pub(super) fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> St
         },
         OperationKind::RemoveReplica => match newcomer {
             None => done("it is no member any more"),
-            Some(old) => replace(&group, None, old),
+            Some(old) => remove(&group, old, nodes),
         },
         OperationKind::TransferLeader => match newcomer {
             Some(id) if id == status.id => done("it leads"),
@@ -149,6 +185,25 @@ fn arrive(group: &Group<'_>, planned: &Planned, newcomer: Option<ReplicaId>) -> 
             Some(Step::End(Ending::Failed, why))
         }
         Some(_) => Some(Step::Wait),
+    }
+}
+
+/// A replica ends. Where the voters are an odd number, a learner takes its place: without one they would bear a failure less.
+fn remove(group: &Group<'_>, old: ReplicaId, nodes: &Nodes) -> Step {
+    let Membership { voters, learners, .. } = group.membership;
+    if !group.votes(old) || learners.is_empty() || voters.len().is_multiple_of(2) {
+        return replace(group, None, old);
+    }
+    match learners
+        .iter()
+        .find(|id| group.follows(**id) && !group.is_lost(**id))
+    {
+        Some(learner) => replace(group, Some(*learner), old),
+        None if group.is_lost(old) => replace(group, None, old),
+        None => match group.hopeless(nodes) {
+            Some(learner) => Step::Change(vec![MemberChange::Remove(learner)]),
+            None => Step::Wait,
+        },
     }
 }
 
@@ -181,28 +236,30 @@ pub(super) fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         return Step::Wait;
     }
     let homes: BTreeSet<NodeId> = membership.nodes.values().copied().collect();
-    if let Some(lost) = membership.learners.iter().find(|id| group.is_lost(**id)) {
+    if let Some(lost) = group.hopeless(nodes) {
         return match add(&homes, nodes) {
-            Step::Add(..) => Step::Change(vec![MemberChange::Remove(*lost)]),
+            Step::Add(..) => Step::Change(vec![MemberChange::Remove(lost)]),
             _ => Step::Nobody,
         };
     }
     let wanted = wanted(id, nodes.places.len(), nodes.wanted);
     if !membership.learners.iter().all(|id| group.follows(*id)) {
-        Step::Wait
-    } else if homes.len() < wanted {
-        add(&homes, nodes)
-    } else {
-        let voters = odd(homes.len().min(wanted));
-        let learners = membership.learners.iter().copied();
-        let promoted: Vec<MemberChange> = learners
-            .take(voters.saturating_sub(membership.voters.len()))
-            .map(MemberChange::Promote)
-            .collect();
-        match promoted.is_empty() {
-            true => Step::Nothing,
-            false => Step::Change(promoted),
-        }
+        return Step::Wait;
+    }
+    let otherwise = match homes.len() < wanted {
+        true => add(&homes, nodes),
+        false => Step::Nothing,
+    };
+    let voters = odd(homes.len().min(wanted));
+    let learners = membership.learners.iter().copied();
+    let promoted: Vec<MemberChange> = learners
+        .take(voters.saturating_sub(membership.voters.len()))
+        .map(MemberChange::Promote)
+        .collect();
+    // Those that are there do not wait for nodes that may never come back.
+    match otherwise {
+        Step::Nothing | Step::Nobody if !promoted.is_empty() => Step::Change(promoted),
+        otherwise => otherwise,
     }
 }
 
@@ -249,6 +306,7 @@ mod tests {
         Nodes {
             places,
             replicas,
+            full: BTreeSet::new(),
             wanted: 3,
         }
     }
@@ -490,5 +548,52 @@ mod tests {
         behind.peers[0].sending = Sending::Probe;
         assert_eq!(transfer(behind), ["Failed"]);
         assert_eq!(transfer(group(&[1, 3], &[])), ["Failed"]);
+    }
+
+    #[test]
+    fn a_voter_goes_only_together_with_the_promotion_of_a_learner_that_is_there() {
+        let (story, _) = played(OperationKind::RemoveReplica, 3, group(&[1, 2, 3], &[4]));
+        assert_eq!(story, ["[Promote(ReplicaId(4)), Remove(ReplicaId(3))]", "Done"]);
+        let (removal, mut nodes) = (planned(OperationKind::RemoveReplica, 3), nodes(&[None; 5]));
+        let mut empty = group(&[1, 2, 3], &[4]);
+        empty.peers[2].sending = Sending::Snapshot;
+        assert_eq!(carry_out(&removal, &empty, &nodes), Step::Wait);
+        nodes.full.insert(NodeId(4));
+        let given_up = Step::Change(vec![MemberChange::Remove(ReplicaId(4))]);
+        assert_eq!(carry_out(&removal, &empty, &nodes), given_up);
+        assert_eq!(complete(GroupId(7), &empty, &nodes), given_up);
+    }
+
+    #[test]
+    fn what_was_planned_for_another_generation_does_not_begin() {
+        let status = group(&[1, 2, 4], &[]);
+        let fenced = |kind, node, generation| fence(&planned(kind, node), generation, &status);
+        let moves = OperationKind::MoveReplica { from: NodeId(2) };
+        for (kind, node) in [
+            (OperationKind::RemoveReplica, 2),
+            (OperationKind::AddReplica, 5),
+            (moves, 5),
+        ] {
+            assert_eq!(
+                [fenced(kind, node, 0), fenced(kind, node, 1)],
+                [Some(Step::Wait), None]
+            );
+            assert!(matches!(
+                fenced(kind, node, 2),
+                Some(Step::End(Ending::Failed, _))
+            ));
+        }
+        assert_eq!(fenced(moves, 4, 2), None, "its own step changed it");
+        assert_eq!(fenced(OperationKind::RemoveReplica, 3, 2), None);
+    }
+
+    #[test]
+    fn learners_do_not_wait_for_nodes_that_are_gone() {
+        let mut nodes = nodes(&[None; 5]);
+        nodes.replicas.retain(|node, _| node.0 <= 3);
+        assert_eq!(
+            complete(GroupId::META, &group(&[1], &[2, 3]), &nodes),
+            promoted(&[2, 3])
+        );
     }
 }

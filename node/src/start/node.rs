@@ -9,20 +9,20 @@ use crate::cluster::admission::{Admission, Introduction};
 use crate::cluster::bootstrap::{self, Bootstrap};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::cluster_file::{ClusterFile, Founding};
-use crate::cluster::fitness::Fitness;
+use crate::cluster::fitness::{Fault, Fitness};
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
 use crate::cluster::join::{Joins, Newcomer};
 use crate::cluster::live_peers;
 use crate::cluster::placement::first_candidate;
-use crate::cluster::usage::UsageSource;
+use crate::cluster::usage::{Notes, UsageSource};
 use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
 use crate::gateway::native::Native;
 use crate::gateway::resp::{self, RespCounters};
 use crate::health::{Check, Health, Kind};
-use crate::meta::{Due, Fleet, Ids, MetaClient, Placement};
+use crate::meta::{Due, Fleet, Ids, MetaClient, NodeState, Placement};
 use crate::metrics::turns::Turns;
 use crate::metrics::{Api, Identity, Metrics};
 use crate::options::NodeOptions;
@@ -104,6 +104,7 @@ pub(crate) struct Node {
     transport: Arc<Transport>,
     store: Arc<Store>,
     cluster_file: Arc<ClusterFile>,
+    told: Told,
     stop: watch::Sender<bool>,
     gateways: Runtime,
     network: Runtime,
@@ -164,15 +165,17 @@ impl Node {
     }
 
     /// Hands leadership to others, as far as that works within a moment. What nobody can take over is not waited for.
-    pub(crate) fn lead_no_more(&self) {
+    fn lead_no_more(&self) {
         let live = || live_peers(&self.transport);
-        hand_over(&self.view, &self.host, &live());
+        let fit = live().into_iter().filter(|node| self.told.may_lead(*node));
+        hand_over(&self.view, &self.host, &live(), &fit.collect());
         wait_until(|| self.view.led_here_with(&live()).is_empty());
     }
 
     /// No new clients: gateways close, and what is in flight gets a moment to end.
     pub(crate) fn drain(&self) {
         self.health.set_draining();
+        self.told.fitness.set(Fault::Stopping, true); // or it is given leaders back
         // Nobody may be left to hear it.
         let _ = self.stop.send(true);
         wait_until(|| self.requests.under_way() == 0);
@@ -192,9 +195,25 @@ impl Node {
         }
     }
 
+    /// Stops beside nodes that go on: they lead first.
+    pub(crate) fn leave(self) {
+        self.lead_no_more();
+        let kept: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
+        self.checkpoint_first();
+        // Who had not heard yet that this node stops may have handed it a group meanwhile.
+        if self.view.led_here().iter().any(|group| !kept.contains(group)) {
+            self.lead_no_more();
+        }
+        self.close();
+    }
+
     /// Stops everything and closes the node file.
     pub(crate) fn stop(self) {
         self.checkpoint_first();
+        self.close();
+    }
+
+    fn close(self) {
         self.requests.stop();
         self.host.stop();
         self.network.handle().block_on(self.transport.shutdown());
@@ -289,11 +308,33 @@ struct Told {
     heartbeats: watch::Sender<Heartbeats>,
     /// What this one tells.
     fitness: Arc<Fitness>,
+    /// What it tells whoever decides where ranges belong.
+    notes: Arc<Notes>,
     /// A node of another cluster, of the same CA, that knows this one.
     rival: Arc<OnceLock<NodeId>>,
 }
 
 impl Told {
+    /// Whether nothing was told that speaks against this node as a leader.
+    fn may_lead(&self, node: NodeId) -> bool {
+        let (fleet, heartbeats) = (self.fleet.borrow(), self.heartbeats.borrow());
+        let mut nodes = fleet.news.iter().flat_map(|news| &news.nodes);
+        let is_joined = nodes.any(|record| record.member.node == node && record.state == NodeState::Joined);
+        is_joined
+            && heartbeats
+                .get(&node)
+                .is_none_or(|heard| heard.condition.faults == 0)
+    }
+
+    fn usage_source(&self, loads: &Arc<Loads>, audits: &Arc<Audits>, view: &View) -> UsageSource {
+        UsageSource {
+            loads: loads.clone(),
+            audits: audits.clone(),
+            view: view.clone(),
+            notes: self.notes.clone(),
+        }
+    }
+
     fn gossip_source(&self, transport: &Arc<Transport>) -> GossipSource {
         GossipSource {
             fleet: self.fleet.subscribe(),
@@ -424,7 +465,7 @@ impl Core {
         let time = (&expiries, host.intake().clock());
         let heartbeater = told.heartbeater(&transport, &store, &cluster_file, time);
         let gossip = told.gossip_source(&transport);
-        let usage = usage_source(&loads, &view);
+        let usage = told.usage_source(&loads, &audits, &view);
         let calls = incoming.calls;
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
         requests.heed(rules(&cluster_file));
@@ -508,6 +549,7 @@ impl Core {
             transport: self.transport,
             store: self.store,
             cluster_file: self.cluster_file,
+            told: self.told,
             stop,
             gateways,
             network: self.network,
@@ -636,7 +678,7 @@ impl Core {
             client: MetaClient::new(self.requests.door(Api::Internal), meta_sync::PATIENCE),
             heartbeats: self.told.heartbeats.subscribe(),
             transport: Arc::downgrade(&self.transport),
-            usage: usage_source(&self.loads, &self.view),
+            usage: self.told.usage_source(&self.loads, &self.audits, &self.view),
             fitness: self.told.fitness.clone(),
             started: Instant::now(),
             dead_after: options.placement.dead_after,
@@ -682,6 +724,8 @@ impl Core {
             local: Process {
                 rafts: self.host.rafts(),
                 transport: Arc::downgrade(&self.transport),
+                heartbeats: self.told.heartbeats.subscribe(),
+                notes: self.told.notes.clone(),
             },
             fleet: self.told.fleet.subscribe(),
             placement: self.told.placement.subscribe(),
@@ -930,13 +974,6 @@ fn sinks_of(
         })
     };
     traces.iter().enumerate().map(sink).collect()
-}
-
-fn usage_source(loads: &Arc<Loads>, view: &View) -> UsageSource {
-    UsageSource {
-        loads: loads.clone(),
-        view: view.clone(),
-    }
 }
 
 fn owner(intake: Intake) -> WorkerOf {

@@ -144,6 +144,11 @@ fn a_node_leaves_for_good_when_its_replicas_are_elsewhere() {
     wait_until("the others miss nobody", || said(&cluster, 0, "status").is_ok());
     let why = order(&cluster, 0, "node decommission 3").expect_err("three replicas need three nodes");
     assert!(why.contains("add a node first"), "{why}");
+    let journal =
+        Value::from(said(&cluster, 0, "meta status --decisions 100").expect("it answers")).to_string();
+    for entry in ["it has dropped its own", "node 3: decommission"] {
+        assert!(journal.contains(entry), "{entry}: {journal}");
+    }
     cluster.nodes[1].spawn();
     assert_eq!(cluster.nodes[1].bury().code(), Some(72), "it cannot come back");
 }

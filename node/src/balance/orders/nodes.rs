@@ -4,6 +4,7 @@ use super::{
     BY_HAND, Decision, Wish, after, aside, check_room, check_view, conflict, counted, is_majority, is_up,
     known, named, obstacle,
 };
+use crate::balance::forecast;
 use crate::balance::picture::{Picture, Range};
 use crate::exit::{Code, Failure};
 use crate::meta::limits::LABELS_MAX;
@@ -72,16 +73,41 @@ fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Fa
     if state == NodeState::Leaving {
         return Ok(Decision::already(format!("node {id} is leaving already")));
     }
+    let replicas = picture.ranges.values().filter(|range| range.homes.contains(&id));
+    let command = set(id, NodeState::Leaving);
+    if replicas.clone().next().is_none() && !is_up(picture, id) {
+        // Nothing depends on it, however few nodes are heard.
+        let says = format!("node {id} leaves for good: it has no replicas");
+        return Ok(Decision::send(command, says));
+    }
     check_view(picture)?;
     check_majorities(picture, id, Wish::Decommission)?;
-    let replicas = picture.ranges.values().filter(|range| range.homes.contains(&id));
     let says = format!(
         "node {id} leaves for good, once other nodes have its {}",
         counted(replicas.count(), "replica")
     );
-    let command = set(id, NodeState::Leaving);
-    check_room(picture, &after(picture, &command))?;
+    let then = after(picture, &command);
+    check_room(picture, &then)?;
+    check_way_out(then, id)?;
     Ok(Decision::send(command, says))
+}
+
+/// Refuses what the scheduler would not bring to an end.
+fn check_way_out(mut then: Picture, id: u64) -> Result<(), Failure> {
+    then.ranges.retain(|_, range| range.homes.contains(&id));
+    then.settings.is_paused = true; // only what must be
+    let (_, end, mut blocked) = forecast(&then, usize::MAX);
+    blocked.retain(|blocked| end.ranges[&blocked.range].homes.contains(&id));
+    let Some(first) = blocked.first() else {
+        return Ok(());
+    };
+    let ranges: Vec<u64> = blocked.iter().map(|blocked| blocked.range).collect();
+    let why = format!(
+        "{} could not leave node {id}: {}",
+        named("range", &ranges),
+        first.why
+    );
+    Err(conflict(why).hint("`flotilla range explain` says what keeps each node from having a range"))
 }
 
 fn set(id: u64, state: NodeState) -> Command {
@@ -101,11 +127,14 @@ fn is_leaving(id: u64) -> Failure {
 /// Refuses to go on if ranges could decide nothing once this node stops. Draining nodes may stop at any time, too.
 fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failure> {
     let stays = |home: &u64| *home != id && absence(picture, *home).is_none();
-    // Its only replica can be moved as long as it is there.
-    let can_go = |range: &Range| wish != Wish::Drain && range.homes == [id] && is_up(picture, id);
+    // Its only voter can be moved as long as it is there.
+    let can_go = |range: &Range| wish != Wish::Drain && range.voters().eq([id]) && is_up(picture, id);
     let stuck = picture.ranges.iter().filter(|(_, range)| {
-        let staying = range.homes.iter().filter(|home| stays(home)).count();
-        range.homes.contains(&id) && !is_majority(staying, range.homes.len()) && !can_go(range)
+        let staying = range
+            .voters()
+            .filter(|home| stays(home) && !range.barred.contains(home))
+            .count();
+        range.homes.contains(&id) && !is_majority(staying, range.voters().count()) && !can_go(range)
     });
     let ranges: Vec<u64> = stuck.clone().map(|(range, _)| *range).collect();
     if ranges.is_empty() {

@@ -1,8 +1,8 @@
 //! Orders about single ranges: one replica more, less or elsewhere, another leader.
 
 use super::{
-    BY_HAND, Change, Decision, aside, check_view, conflict, is_majority, is_up, known, named, obstacle,
-    wanted,
+    BY_HAND, Change, Decision, answers, aside, check_view, conflict, is_majority, is_up, known, named,
+    obstacle, wanted,
 };
 use crate::balance::picture::{Node, Picture, Range};
 use crate::exit::{Code, Failure};
@@ -60,8 +60,11 @@ impl At<'_> {
             .copied()
             .filter(|home| *home != from)
             .collect();
-        let up = others.iter().filter(|home| is_up(self.picture, **home)).count();
-        if !is_majority(up, others.len()) {
+        let up = others
+            .iter()
+            .filter(|home| answers(self.picture, self.range, **home))
+            .count();
+        if !is_majority(up, others.len()) || self.range.voters().eq([from]) {
             let why = format!("range {id} would have no majority without its replica on node {from}");
             return Err(conflict(why + &aside(&self.down())).hint(format!(
                 "`flotilla range move-replica {id} --from {from}` moves it instead"
@@ -164,8 +167,11 @@ impl At<'_> {
                 other.id, other.id
             )));
         }
-        let down = self.down();
-        match is_majority(self.range.homes.len() - down.len(), self.range.homes.len()) {
+        let (down, voters) = (self.down(), self.range.voters());
+        let there = voters
+            .clone()
+            .filter(|home| answers(self.picture, self.range, *home));
+        match is_majority(there.count(), voters.count()) {
             true => Ok(()),
             false => Err(Failure::new(
                 Code::NotHealthy,
@@ -180,8 +186,12 @@ impl At<'_> {
             .range
             .homes
             .iter()
-            .filter(|home| !is_up(self.picture, **home));
-        down.map(|home| format!("node {home} is down")).collect()
+            .filter(|home| !answers(self.picture, self.range, **home));
+        let why = |home: &u64| match is_up(self.picture, *home) {
+            true => format!("the replica on node {home} is barred"),
+            false => format!("node {home} is down"),
+        };
+        down.map(why).collect()
     }
 
     fn check_home(&self, node: u64) -> Result<(), Failure> {
@@ -194,14 +204,45 @@ impl At<'_> {
 
     /// The node that a replica goes to: the one that is named, if it can have it, or the best one.
     fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, Failure> {
-        let Some(id) = named else {
-            return self.best(leaving);
-        };
+        let id = named.map_or_else(|| self.best(leaving), Ok)?;
         let node = known(self.picture, id)?;
-        match self.unfit_to_host(id, node) {
-            None => Ok(id),
-            Some(why) => Err(conflict(why).hint("without a node, the best one is chosen")),
+        if let Some(why) = self.unfit_to_host(id, node) {
+            return Err(conflict(why).hint("without a node, the best one is chosen"));
         }
+        self.check_spread(id, node, leaving).map(|()| id)
+    }
+
+    /// Refuses to bring replicas nearer to each other than they are, or have to be: the scheduler would take that back.
+    fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), Failure> {
+        let (picture, crowd) = (self.picture, self.crowding(node, leaving));
+        let old = leaving.and_then(|from| picture.nodes.get(&from));
+        if old.is_some_and(|old| crowd <= self.crowding(old, leaving)) {
+            return Ok(());
+        }
+        let can_have = |(other, node): &(&u64, &Node)| match Some(**other) == leaving {
+            true => {
+                obstacle(&picture.settings, **other, node).is_none() && !self.range.barred.contains(other)
+            }
+            false => self.unfit_to_host(**other, node).is_none(),
+        };
+        let others = picture.nodes.iter().filter(can_have);
+        let best = others
+            .map(|(other, node)| (self.crowding(node, leaving), *other))
+            .min();
+        let Some((least, other)) = best.filter(|(least, _)| *least < crowd) else {
+            return Ok(());
+        };
+        let mut labels = picture.settings.spread.iter().zip(least.iter().zip(&crowd));
+        let (label, _) = labels
+            .find(|(_, (least, crowd))| least < crowd)
+            .expect("one is less");
+        let why = format!(
+            "node {id} is in the same {label} as another replica of range {}: on node {other} they are farther apart",
+            self.id
+        );
+        Err(conflict(why).hint(format!(
+            "choose a node in another {label}, or change the rule (`flotilla balance rules --spread`)"
+        )))
     }
 
     fn unfit_to_host(&self, id: u64, node: &Node) -> Option<String> {
@@ -210,7 +251,13 @@ impl At<'_> {
         }
         let is_draining = node.state == NodeState::Draining;
         let draining = || is_draining.then(|| format!("node {id} is draining"));
-        obstacle(&self.picture.settings, id, node).or_else(draining)
+        let full = || {
+            node.is_full()
+                .then(|| format!("the disk of node {id} is nearly full"))
+        };
+        obstacle(&self.picture.settings, id, node)
+            .or_else(draining)
+            .or_else(full)
     }
 
     /// Whoever keeps the replicas apart best, and then has the fewest.
@@ -282,6 +329,8 @@ impl At<'_> {
         let node = self.picture.nodes.get(&id)?;
         match node.state {
             _ if !is_up(self.picture, id) => Some(format!("node {id} is down")),
+            _ if self.range.learners.contains(&id) => Some(format!("the replica on node {id} does not vote")),
+            _ if self.range.barred.contains(&id) => Some(format!("the replica on node {id} is barred")),
             NodeState::Joined if node.unfit.is_empty() => None,
             NodeState::Joined => Some(format!("node {id} should lead nothing: {}", node.unfit)),
             state => Some(format!("node {id} is {state}")),

@@ -521,3 +521,52 @@ fn balancing_pauses_in_any_case() {
     let then = after(&picture, &decision.command.unwrap());
     assert!(then.settings.is_paused);
 }
+
+#[test]
+fn a_lost_node_without_replicas_is_taken_out_however_few_are_heard() {
+    let mut picture = cluster(4, 3);
+    (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
+    put_down(&mut picture, 4);
+    picture.hold = "only 1 of 4 nodes were heard".to_owned();
+    assert_eq!(
+        becomes(wish(&picture, 4, Wish::Replace)),
+        Some(NodeState::Leaving)
+    );
+}
+
+#[test]
+fn a_decommission_that_the_scheduler_would_not_finish_is_refused() {
+    let mut picture = cluster(4, 3);
+    set(&mut picture, 4, NodeState::Draining);
+    (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
+    let why = why(wish(&picture, 3, Wish::Decommission));
+    assert!(
+        why.contains("could not leave node 3") && why.contains("node 4 is drained"),
+        "{why}"
+    );
+}
+
+#[test]
+fn learners_make_no_majority_for_a_drain() {
+    let mut picture = cluster(3, 3);
+    picture.ranges.get_mut(&2).unwrap().learners = vec![2, 3];
+    assert!(why(wish(&picture, 1, Wish::Drain)).starts_with("range 2 would have no majority"));
+    assert!(why(change(&picture, Change::Remove { from: 1 })).contains("no majority"));
+    let text = crate::balance::redundancy::Redundancy::of(&picture).text();
+    assert_eq!(
+        text,
+        "3 ranges with 3 of 3 replicas, 1 with 1; node 1 must not stop"
+    );
+}
+
+#[test]
+fn no_replica_is_moved_beside_another_or_onto_a_full_disk() {
+    let mut picture = cluster(4, 3);
+    place(&mut picture, 2, &[1, 2, 3]);
+    let moved = |picture: &Picture, from| change(picture, Change::Move { from, to: Some(4) });
+    picture.nodes.get_mut(&4).unwrap().labels = picture.nodes[&3].labels.clone();
+    assert!(moved(&picture, 3).is_ok());
+    assert!(why(moved(&picture, 1)).starts_with("node 4 is in the same zone as another replica"));
+    picture.nodes.get_mut(&4).unwrap().unfit = "its disk is nearly full".to_owned();
+    assert_eq!(why(moved(&picture, 3)), "the disk of node 4 is nearly full");
+}

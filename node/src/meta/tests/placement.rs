@@ -251,3 +251,38 @@ fn only_neighbours_merge_and_what_is_merged_never_comes_back() {
     let asked = Query::Merged { groups: vec![2, 3] };
     assert_eq!(ask(&rows, &asked), Answer::Merged(vec![(3, 2)]));
 }
+
+#[test]
+fn a_replica_is_added_to_a_range_that_the_map_has_lost_as_older_nodes_do_it() {
+    let mut rows = joined();
+    let Answer::Block { first, .. } = apply(
+        &mut rows,
+        29,
+        &Command::Grant {
+            node: NodeId(1),
+            count: 1,
+        },
+    ) else {
+        panic!("no ids")
+    };
+    apply(&mut rows, 30, &report(1, vec![range(first, "t", None, 2)]));
+    assert!(map_of(&rows).iter().all(|known| known.range.group != GroupId(3)));
+    let answer = apply(&mut rows, 31, &Command::Begin(planned(3, 1)));
+    assert_eq!(answer, Answer::Begun(1));
+}
+
+#[test]
+fn what_was_declined_elsewhere_stands_in_the_journal() {
+    let mut rows = joined();
+    let declined = Command::Decline {
+        kind: JournalKind::Node,
+        inputs: "node 3: drain".to_owned(),
+        reason: "node 2 is down".to_owned(),
+    };
+    assert_eq!(apply(&mut rows, 30, &declined), Answer::Done);
+    assert!(
+        journal(&rows)
+            .iter()
+            .any(|entry| !entry.granted && entry.reason == "node 2 is down")
+    );
+}

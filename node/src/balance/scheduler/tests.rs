@@ -1,0 +1,69 @@
+//! What the scheduler remembers from round to round, and what it gives up.
+
+use super::*;
+use crate::balance::tests::{cluster, running, with_equal};
+
+fn four(ranges: usize) -> Picture {
+    with_equal(cluster(&["a"; 4]), ranges)
+}
+
+#[test]
+fn a_move_to_a_node_that_is_full_or_leaves_is_given_up() {
+    let (mut picture, from) = (four(1), NodeId(3));
+    let operation = running(OperationKind::MoveReplica { from }, 2, 4);
+    let mut is_given_up = |state, unfit: &str| {
+        let node = picture.nodes.get_mut(&4).unwrap();
+        (node.state, node.unfit) = (state, unfit.to_owned());
+        hopeless(&picture, &operation, 0).is_some()
+    };
+    assert!(!is_given_up(NodeState::Joined, "its disk is slow"));
+    assert!(is_given_up(NodeState::Joined, "its disk is nearly full"));
+    assert!(is_given_up(NodeState::Leaving, ""));
+}
+
+#[test]
+fn ranges_that_rest_leave_the_limits_to_others() {
+    let (mut picture, mut begun, now) = (four(12), Begun::default(), Instant::now());
+    let first = plan(&picture).steps;
+    let first = &first[..4];
+    begun.last.extend(first.iter().map(|step| (step.group.0, now)));
+    begun.mark(&mut picture, now);
+    let next = plan(&picture).steps;
+    assert!(next.len() >= 4 && next.iter().all(|step| !begun.last.contains_key(&step.group.0)));
+}
+
+#[test]
+fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
+    let waits = |count| {
+        let (mut begun, start) = (Begun::default(), Instant::now());
+        begun.repairs.insert(2, (count, start));
+        (0..100).find(|seconds| {
+            let mut picture = four(1);
+            picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
+            begun.mark(&mut picture, start + Duration::from_secs(*seconds));
+            plan(&picture).repairs == 1
+        })
+    };
+    assert_eq!([1, 2, 4, 99].map(waits), [0, 1, 7, 30].map(Some));
+}
+
+#[test]
+fn the_journal_hears_once_of_ranges_that_are_blocked() {
+    let (mut picture, mut begun) = (with_equal(cluster(&["a"; 3]), 100), Begun::default());
+    picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
+    let mut entries = || begun.newly_blocked(&plan(&picture).blocked, Instant::now());
+    let first = entries();
+    assert!(matches!(&first[..], [Command::Decline { reason, .. }] if reason.contains("start node 3 again")));
+    assert_eq!(entries(), []);
+}
+
+#[test]
+fn a_node_that_is_there_has_left_when_it_says_that_it_is_empty() {
+    let (mut picture, mut begun, now) = (four(1), Begun::default(), Instant::now());
+    picture.nodes.get_mut(&4).unwrap().state = NodeState::Leaving;
+    picture.held.insert(4, 1);
+    assert_eq!(begun.gone(&picture, now), []);
+    assert!(begun.gone(&picture, now + CLEAN_UP)[0].1.contains("did not say"));
+    picture.held.insert(4, 0);
+    assert_eq!(Begun::default().gone(&picture, now).len(), 1);
+}
