@@ -163,5 +163,14 @@ fn a_node_that_was_down_past_the_log_comes_back_by_snapshots_with_the_same_data(
     let [first, second, third] = [1, 2, 3].map(|node| content(cluster.dir.path(), id, node));
     let keys: usize = first.values().map(BTreeMap::len).sum();
     assert!(keys >= KEYS - KEYS / 10, "{keys} keys are left");
-    assert!(first == second && first == third, "the nodes' data differ");
+    let differs = |group: &&GroupId| {
+        [&second, &third]
+            .iter()
+            .any(|other| other.get(group) != first.get(group))
+    };
+    let groups: Vec<&GroupId> = first.keys().filter(differs).collect();
+    assert!(
+        first == second && first == third,
+        "the nodes' data differ, in {groups:?}"
+    );
 }
