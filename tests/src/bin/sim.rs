@@ -46,6 +46,9 @@ struct Arguments {
     /// Split no range, whatever the seed says.
     #[arg(long)]
     unsplit: bool,
+    /// Whether the cluster places its replicas itself, whatever the seed says: `true` (on node files) or `false`.
+    #[arg(long)]
+    placed: Option<bool>,
     /// Break something on purpose, to see the checkers fire.
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
@@ -64,6 +67,7 @@ fn main() -> ExitCode {
         calm: arguments.calm,
         disk: arguments.disk,
         unsplit: arguments.unsplit,
+        placed: arguments.placed,
     };
     match arguments.seed {
         Some(seed) => run_one(seed, &settings),
@@ -208,6 +212,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     }
     if arguments.unsplit {
         text += " --unsplit";
+    }
+    if let Some(placed) = arguments.placed {
+        text += &format!(" --placed {placed}");
     }
     if let Some(bug) = arguments.bug {
         text += &format!(" --bug {bug}");

@@ -83,6 +83,14 @@ pub enum Bug {
     ReportsAreForgotten,
     /// The meta group gives the same ids again.
     MetaForgetsGrants,
+    /// A leader takes an operation for outdated once its range has changed, be it by the operation itself.
+    LeaderDropsOperations,
+    /// The scheduler waits for a silent node for ever.
+    NobodyCountsAsDead,
+    /// The scheduler does not see in which zones nodes are.
+    SchedulerIgnoresLabels,
+    /// A leader that is to remove a dead voter removes another one.
+    LiveVoterGoesForDead,
     /// A node whose link is lost says that nothing had left it.
     LinkDeniesSending,
     /// Nodes do not mind that another one's disk knows less than it did.
@@ -109,7 +117,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 49] = [
+    pub const ALL: [Bug; 53] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -148,6 +156,10 @@ impl Bug {
         Bug::MergeIsDenied,
         Bug::ReportsAreForgotten,
         Bug::MetaForgetsGrants,
+        Bug::LeaderDropsOperations,
+        Bug::NobodyCountsAsDead,
+        Bug::SchedulerIgnoresLabels,
+        Bug::LiveVoterGoesForDead,
         Bug::LinkDeniesSending,
         Bug::GateTakesOldDisks,
         Bug::NetworkForgesVotes,
@@ -194,7 +206,7 @@ impl Bug {
             | Bug::ReportsAreForgotten
             | Bug::MetaForgetsGrants
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
-            _ => None,
+            _ => self.needs_placement().then_some(DiskKind::NodeFile),
         }
     }
 
@@ -225,6 +237,17 @@ impl Bug {
     /// It shows only where ranges merge.
     pub(super) fn needs_merges(self) -> bool {
         matches!(self, Bug::FrozenRangeAnswers | Bug::MergeIsDenied)
+    }
+
+    /// It shows only where the cluster places its replicas itself.
+    pub(super) fn needs_placement(self) -> bool {
+        matches!(
+            self,
+            Bug::LeaderDropsOperations
+                | Bug::NobodyCountsAsDead
+                | Bug::SchedulerIgnoresLabels
+                | Bug::LiveVoterGoesForDead
+        )
     }
 
     /// False: a fault that all replicas share is no disagreement, so only one node has it.

@@ -34,6 +34,11 @@ impl Time {
     pub(super) fn instant(&self) -> std::time::Instant {
         *BEGINNING + Duration::from_nanos(self.0.load(Ordering::Relaxed))
     }
+
+    /// The time of a clock that goes so many times as fast.
+    pub(super) fn hastened(&self, times: u32) -> std::time::Instant {
+        *BEGINNING + (self.instant() - *BEGINNING) * times
+    }
 }
 
 /// A node's clocks. The monotonic one has a rate that differs from the true one by a bounded share.

@@ -3,15 +3,17 @@
 //! is the world's. Merges of the ranges that it leads go the same way.
 
 use super::bugs::Bug;
-use super::clock::{MS, Nanos};
+use super::clock::{MS, Nanos, Time};
 use super::members::Wish;
 use super::options::Options;
+use super::placing::ZONE;
 use super::schedule::Happening;
+use super::steward::{News, Steward};
 use super::world::World;
 use super::{keys, trouble};
 use flotilla::meta::encoding::Described;
 use flotilla::meta::limits::PAGE_ROWS_MAX;
-use flotilla::meta::{Answer, Command, Due, Failed, Ids, Member, MetaClient, Query, Reported};
+use flotilla::meta::{Answer, Command, Due, Failed, Ids, Member, MetaClient, Query, Refused, Reported};
 use flotilla::metrics::Api;
 use flotilla::ranges::merge::Merger;
 use flotilla::requests::Requests;
@@ -21,7 +23,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context as Polling, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -37,7 +39,12 @@ struct Desk {
     ids: Ids,
     due: Due,
     founding: Command,
+    member: Member,
     has_joined: AtomicBool,
+    /// For its steward, if it has one.
+    news: Option<News>,
+    /// The version of the map that it read last for him.
+    map_version: AtomicU64,
     bug: Option<Bug>,
 }
 
@@ -54,6 +61,8 @@ pub(super) struct Envoy {
     merges: BTreeMap<GroupId, Pending<(), String>>,
     /// The question which of the ranges here were merged away.
     doubts: Option<Pending<Vec<(GroupId, GroupId)>>>,
+    /// Where the cluster places its replicas itself.
+    pub(super) steward: Option<Steward>,
     woken: Arc<Woken>,
 }
 
@@ -70,13 +79,17 @@ impl Wake for Woken {
 impl Envoy {
     pub(super) fn new(
         node: NodeId,
-        requests: &Requests,
-        view: &View,
+        (requests, view): (&Requests, &View),
+        time: Time,
         options: &Options,
         bug: Option<Bug>,
     ) -> Envoy {
         let service = requests.door(Api::Internal);
         let client = MetaClient::new(service.clone(), PATIENCE);
+        let (mut member, placement) = (member(node), options.placement.as_ref());
+        member
+            .labels
+            .extend(placement.map(|placement| (ZONE.to_owned(), placement.zone(node.0))));
         let desk = Arc::new(Desk {
             node,
             merger: Merger {
@@ -90,7 +103,10 @@ impl Envoy {
             ids: Ids::default(),
             due: Due::default(),
             founding: founding(options),
+            member,
             has_joined: AtomicBool::new(false),
+            news: placement.map(|_| News::default()),
+            map_version: AtomicU64::new(0),
             bug,
         });
         let listening = Arc::downgrade(&desk);
@@ -99,7 +115,9 @@ impl Envoy {
                 desk.due.note(group);
             }
         });
+        let steward = |news| Steward::new(desk.merger.clone(), view, news, time, bug);
         Envoy {
+            steward: desk.news.as_ref().map(steward),
             desk,
             visit: None,
             wishes: Vec::new(),
@@ -107,6 +125,11 @@ impl Envoy {
             doubts: None,
             woken: Arc::default(),
         }
+    }
+
+    /// There is something to go on with.
+    pub(super) fn wake(&self) {
+        self.woken.0.store(true, Ordering::Relaxed);
     }
 
     /// So many ids in a row, of those that the node was given before.
@@ -119,7 +142,7 @@ impl Envoy {
         let has_joined = self.desk.has_joined.load(Ordering::Relaxed);
         if self.visit.is_none() && (is_usual || !has_joined || !self.desk.due.is_empty()) {
             self.visit = Some((now, Box::pin(Arc::clone(&self.desk).visit())));
-            self.woken.0.store(true, Ordering::Relaxed);
+            self.wake();
         }
     }
 
@@ -137,14 +160,14 @@ impl Envoy {
     /// One thing at a time for each range.
     fn begin(&mut self, right: GroupId, what: impl Future<Output = Result<(), String>> + Send + 'static) {
         self.merges.entry(right).or_insert_with(|| Box::pin(what));
-        self.woken.0.store(true, Ordering::Relaxed);
+        self.wake();
     }
 
     /// Looks after frozen ranges that are led here and that nobody merges, and after those that may have been merged away.
     fn tend(&mut self) {
         let view = self.desk.view.clone();
         for right in view.led_here() {
-            if let Some(into) = view.frozen(right) {
+            if let (Some(into), None) = (view.frozen(right), &self.steward) {
                 let merger = self.desk.merger.clone();
                 self.begin(right, async move { merger.resume(right, into).await });
             }
@@ -154,7 +177,7 @@ impl Envoy {
         if self.doubts.is_none() && !doubtful.is_empty() {
             let client = self.desk.client.clone();
             self.doubts = Some(Box::pin(async move { client.merged(doubtful).await }));
-            self.woken.0.store(true, Ordering::Relaxed);
+            self.wake();
         }
     }
 
@@ -188,7 +211,7 @@ impl Envoy {
         let desk = Arc::clone(&self.desk);
         let granted = async move { desk.client.grant(desk.node, newcomers).await };
         self.wishes.push((wish, Box::pin(granted)));
-        self.woken.0.store(true, Ordering::Relaxed);
+        self.wake();
     }
 }
 
@@ -200,11 +223,16 @@ impl Desk {
             client.bootstrap(&self.founding).await?;
         }
         if !self.has_joined.load(Ordering::Relaxed) {
-            client.join(node.0.into(), member(node)).await?;
-            self.has_joined.store(true, Ordering::Relaxed);
+            match client.join(node.0.into(), self.member.clone()).await {
+                // Who has left runs only as long as a range needs him.
+                Ok(()) | Err(Failed::Refused(Refused::Left { .. })) => {
+                    self.has_joined.store(true, Ordering::Relaxed)
+                }
+                Err(why) => return Err(why),
+            }
         }
         let fleet = client.fleet(0).await?;
-        if let Some(meta) = fleet.news.and_then(|news| news.meta) {
+        if let Some(meta) = fleet.news.as_ref().and_then(|news| news.meta.clone()) {
             self.view.learn(&[meta.0]);
         }
         let is_outdated = self.view.is_outdated(fleet.ranges);
@@ -212,10 +240,33 @@ impl Desk {
             .read_map(|| is_outdated, |ranges| self.view.learn(ranges))
             .await?;
         client.replenish(node, &self.ids).await?;
+        if let Some(news) = &self.news {
+            news.fleet.send_replace(fleet);
+            self.follow(news).await?;
+        }
         if self.bug == Some(Bug::ReportsAreForgotten) {
             while self.due.take_one().is_some() {}
         }
         self.due.report(client, node, |group| self.describe(group)).await
+    }
+
+    /// Hears what is to move, and where ranges are that have moved.
+    async fn follow(&self, news: &News) -> Result<(), Failed> {
+        let mut placement = self.client.placement().await?;
+        if self.bug == Some(Bug::LeaderDropsOperations) {
+            placement.running.retain(|operation| {
+                let range = self.view.of(operation.planned.group);
+                range.is_some_and(|range| range.generation == operation.planned.generation)
+            });
+        }
+        let version = placement.map_version;
+        news.placement.send_replace(Some(placement));
+        let is_old = self.map_version.load(Ordering::Relaxed) != version;
+        self.client
+            .read_map(|| is_old, |ranges| self.view.learn(ranges))
+            .await?;
+        self.map_version.store(version, Ordering::Relaxed);
+        Ok(())
     }
 
     fn describe(&self, group: GroupId) -> Option<Reported> {
@@ -245,7 +296,11 @@ impl World {
         }
         self.visit_later(node);
         let (now, merges) = (self.now, self.merges);
-        let is_usual = !self.clients.is_quiet || merges && self.unmerged().is_some();
+        let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
+        let is_usual = is_busy || merges && self.unmerged().is_some();
+        if self.is_placed {
+            self.gossip(node);
+        }
         let node_now = self.node(node);
         if let Some(router) = &mut node_now.router
             && node_now.paused_until <= now
@@ -256,6 +311,14 @@ impl World {
             }
             self.route(node);
         }
+    }
+
+    /// Who was away while the meta group moved hears from its members where it is.
+    fn gossip(&mut self, node: NodeId) {
+        let others = self.nodes.iter().filter(|other| self.hears(node, other.id));
+        let told = others.filter_map(|other| other.router.as_ref()?.view.of(GroupId::META));
+        let told: Vec<_> = told.collect();
+        self.router(node).view.learn(&told);
     }
 
     pub(super) fn visit_later(&mut self, node: NodeId) {
@@ -291,6 +354,12 @@ impl World {
         }
         let merged = envoy.go_on_merging(&mut polling);
         let over = envoy.hear_of_merges(&mut polling);
+        let taken = envoy.steward.as_mut().map(|steward| steward.go_on(&mut polling));
+        taken
+            .iter()
+            .flatten()
+            .for_each(|command| self.note_taken(node, command));
+        self.pass_requests(node);
         for (group, how) in merged {
             self.transcript
                 .note(self.now, "merge ends", &[node.0, group.0], || {
@@ -334,21 +403,29 @@ impl World {
     }
 
     fn map(&self) -> Vec<Described> {
-        let Some(leader) = self.leader(GroupId::META) else {
-            return Vec::new();
-        };
-        let node = &self.nodes[trouble::at(leader)];
         let query = Query::Ranges {
             from: Vec::new(),
             limit: PAGE_ROWS_MAX,
         };
-        let mut machine = node.seats[node.home(GroupId::META)].machine.clone();
-        let Queried::Answer(answer) = machine.query(GroupId::META, &query.encode(), Stamp(0)) else {
-            return Vec::new();
-        };
-        match Answer::decode(&answer) {
-            Ok(Answer::Ranges { ranges, .. }) => ranges.into_iter().map(|known| known.range).collect(),
+        match self.ask_meta(&query) {
+            Some(Answer::Ranges { ranges, .. }) => ranges.into_iter().map(|known| known.range).collect(),
+            None => Vec::new(),
             other => panic!("the map is {other:?}"),
+        }
+    }
+
+    /// What the meta group's leader has applied, if there is one.
+    pub(super) fn ask_meta(&self, query: &Query) -> Option<Answer> {
+        let node = &self.nodes[trouble::at(self.leader(GroupId::META)?)];
+        let seat = &node.seats[node.home(GroupId::META)];
+        seat.worker.status(GroupId::META)?; // it may have ended since it led
+        match seat
+            .machine
+            .clone()
+            .query(GroupId::META, &query.encode(), Stamp(0))
+        {
+            Queried::Answer(answer) => Some(Answer::decode(&answer).expect("answers can be read")),
+            _ => None,
         }
     }
 }

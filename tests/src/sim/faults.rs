@@ -22,6 +22,8 @@ pub(super) enum Fault {
     Split,
     /// And one more: a range becomes a part of its left neighbour.
     Merge,
+    /// An operator wants something of a cluster that places its replicas itself.
+    Operate,
     /// A lane takes no more entries.
     FullLane,
     /// A disk stands still.
@@ -37,7 +39,7 @@ pub(super) enum Fault {
 }
 
 /// All kinds.
-pub(super) const ALL: [Fault; 13] = [
+pub(super) const ALL: [Fault; 14] = [
     Fault::Crash,
     Fault::Partition,
     Fault::Pause,
@@ -51,6 +53,7 @@ pub(super) const ALL: [Fault; 13] = [
     Fault::Step,
     Fault::Halt,
     Fault::Merge,
+    Fault::Operate,
 ];
 
 /// How long a process is down that nobody crashed on purpose.
@@ -80,6 +83,7 @@ impl Plan {
             Fault::Change => self.options.changes,
             Fault::Split => self.options.splits,
             Fault::Merge => self.options.merges,
+            Fault::Operate => self.options.placement.as_ref().map(|placement| placement.orders),
             Fault::FullLane => self.options.hazards.full_lanes,
             Fault::Hang => self.options.hazards.hangs,
             Fault::Order => self.options.hazards.orders,

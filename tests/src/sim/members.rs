@@ -78,14 +78,17 @@ impl Members {
         }
     }
 
-    pub(super) fn on_applied(&mut self, applied: &Applied) {
+    /// True: nobody had applied this membership yet.
+    pub(super) fn on_applied(&mut self, applied: &Applied) -> bool {
         let Some(membership) = &applied.membership else {
-            return;
+            return false;
         };
         let latest = self.latest.get_mut(&applied.group).expect("a founded group");
-        if applied.id.index > latest.0 {
+        let is_new = applied.id.index > latest.0;
+        if is_new {
             *latest = (applied.id.index, membership.clone());
         }
+        is_new
     }
 
     /// The last membership that anybody applied, and its index.
@@ -178,7 +181,8 @@ impl World {
         self.order_change(node, group, changes);
     }
 
-    fn order_change(&mut self, node: NodeId, group: GroupId, changes: Vec<MemberChange>) {
+    /// The number of the order.
+    pub(super) fn order_change(&mut self, node: NodeId, group: GroupId, changes: Vec<MemberChange>) -> u64 {
         let number = self.order(node, Fault::Change);
         let worker = self.node(node).home(group);
         self.transcript.note(self.now, "change", &[node.0, group.0], || {
@@ -192,6 +196,7 @@ impl World {
         };
         self.node(node).seats[worker].sender.push(Event::Control(order));
         self.wake(node, worker);
+        number
     }
 
     /// A number for an order that a node is given.
@@ -213,6 +218,7 @@ impl World {
             }
             _ => {}
         }
+        self.reply(number, outcome);
     }
 
     /// One to three changes that make sense together.
@@ -261,10 +267,11 @@ impl World {
         })
     }
 
-    /// The nodes whose replicas are members, as far as anyone applied.
+    /// The nodes whose replicas are members, as far as anyone applied, without those that are gone.
     pub(super) fn homes(&self, group: GroupId) -> Vec<NodeId> {
         let members = &self.members.latest(group).1.nodes;
-        members.values().copied().collect()
+        let homes = members.values().copied();
+        homes.filter(|home| !self.placing.gone.contains(home)).collect()
     }
 
     /// A replica with a state that is no member, as far as anyone applied, and its node.
@@ -275,16 +282,21 @@ impl World {
             let log = books.accepted.get(&group).filter(|log| log.is_initialised());
             log.map(|log| (log.replica, node.id))
         });
-        let mut strangers = lives.filter(|(replica, _)| !members.contains_key(replica));
+        let mut strangers = lives
+            .filter(|(replica, node)| !members.contains_key(replica) && !self.placing.gone.contains(node));
         strangers.next()
     }
 
-    /// True when these nodes hold a quorum of every membership that may be in force in any group: the last that was
-    /// applied, and every later one in some log.
+    /// True when these nodes hold a quorum of every membership that may be in force.
     pub(super) fn is_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        self.is_so_of_all(|group, membership| self.holds(nodes, group, membership))
+    }
+
+    /// True when it is so of every membership that may be in force in any group: the last that was applied, and every later one in
+    /// some log.
+    pub(super) fn is_so_of_all(&self, is_so: impl Fn(GroupId, &Membership) -> bool) -> bool {
         self.members.needed().all(|group| {
             let (index, latest) = self.members.latest(group);
-            let has_quorum = |membership: &Membership| self.holds(nodes, group, membership);
             let later = self.nodes.iter().flat_map(|node| {
                 let books = node.ledger(group).lock();
                 let logs = [books.durable.get(&group), books.accepted.get(&group)];
@@ -292,8 +304,8 @@ impl World {
                 let later = logs.flat_map(|log| log.memberships_after(*index)).cloned();
                 later.collect::<Vec<_>>() // whoever asks next locks the disk again
             });
-            let logs_agree = later.into_iter().all(|membership| has_quorum(&membership));
-            has_quorum(latest) && logs_agree
+            let logs_agree = later.into_iter().all(|membership| is_so(group, &membership));
+            is_so(group, latest) && logs_agree
         })
     }
 

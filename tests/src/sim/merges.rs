@@ -16,6 +16,9 @@ impl World {
         let groups = self.members.groups().into_iter();
         let groups: Vec<GroupId> = groups.filter(|group| *group != GroupId::META).collect();
         let right = self.plan.rng().pick(&groups);
+        if self.is_placed {
+            return self.order_merge(right); // as an operation
+        }
         let start = self.checkers.range(right).start.clone();
         let mut others = groups.iter().copied().filter(|group| *group != right);
         let left = match self.plan.rng().chance(STRAY) {
@@ -70,6 +73,7 @@ impl World {
                 let books = home.ledger(group).lock();
                 let log = books.accepted.get(&group);
                 log.is_some_and(super::disk::GroupLog::is_initialised)
+                    && !self.placing.gone.contains(&home.id)
             };
             let home = self.nodes.iter().find(lives)?;
             Some((group, home.id))

@@ -3,6 +3,7 @@
 //! every group heals, the others stay down or cut, and the set must serve; then everything heals, and the cluster must
 //! serve and agree. The workers of some seeds have the product's state machine over store-redb, on a disk in memory, and
 //! their ranges split, and requests find their way as in the product; those of the others have models of both, which are quicker.
+//! In some of the former the cluster places its replicas itself, while an operator gives orders and a node dies for good.
 //! What the simulator does not contain: threads and QUIC, which have tests of their own.
 //!
 //! ```text
@@ -31,13 +32,16 @@ mod node;
 mod options;
 mod panics;
 mod past;
+mod placing;
 mod product;
 mod progress;
 mod report;
 mod rng;
 mod routing;
+mod rules;
 mod schedule;
 mod splits;
+mod steward;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -65,13 +69,16 @@ pub struct Settings {
     pub disk: Option<DiskKind>,
     /// No range splits, whatever the seed says.
     pub unsplit: bool,
+    /// Whether the cluster places its replicas itself. None: the seed decides.
+    pub placed: Option<bool>,
 }
 
 impl Settings {
     /// The disks of a run whose seed says `drawn`.
     fn disk_kind(&self, drawn: DiskKind) -> DiskKind {
         let of_bug = self.bug.and_then(Bug::disk);
-        of_bug.or(self.disk).unwrap_or(drawn)
+        let of_placement = (self.placed == Some(true)).then_some(DiskKind::NodeFile);
+        of_bug.or(of_placement).or(self.disk).unwrap_or(drawn)
     }
 }
 
@@ -90,6 +97,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     }
     options.hazards.provoke(settings.bug);
     options.lie_on(settings.disk_kind(options.disk.kind));
+    options.draw_placement(seed, settings.bug.map(Bug::needs_placement).or(settings.placed));
     let mut world = world::World::new(seed, &options, settings.bug, settings.transcript);
     let mut run = || panics::catch(|| world.run()).err();
     let panic = match settings.bug.and_then(Bug::of_core) {

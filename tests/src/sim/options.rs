@@ -4,6 +4,7 @@
 use super::clock::{MS, Nanos, SECOND, US};
 use super::disk::Sizes;
 use super::hazards::Hazards;
+use super::placing::Placement;
 use super::rng::Rng;
 use std::fmt;
 use std::time::Duration;
@@ -43,6 +44,8 @@ pub struct Options {
     pub(super) splits: Option<Every>,
     /// Neighbouring ranges become one; likewise.
     pub(super) merges: Option<Every>,
+    /// The cluster places its replicas itself: then nobody changes members at random.
+    pub(super) placement: Option<Placement>,
     /// What befalls single nodes.
     pub(super) hazards: Hazards,
     /// Of a process: it was started with others than the run began with.
@@ -204,6 +207,7 @@ impl Options {
             transfers: every(&mut rng, 500, (60, 500), (1, 1)),
             splits: every(&mut rng.fork("splits"), 800, (60, 600), (1, 1)),
             merges: every(&mut rng.fork("merges"), 700, (60, 500), (1, 1)),
+            placement: None,
             safety: rng.between(1500, 4000) * MS,
             restless: match rng.fork("rest").below(8) {
                 0 => nodes,
@@ -445,6 +449,9 @@ impl fmt::Display for Options {
             "; blackouts {}/1000, one-way {}/1000, swizzles {}/1000",
             self.blackouts, self.one_way, self.swizzles
         )?;
+        if let Some(placement) = &self.placement {
+            write!(f, "; {placement:?}")?;
+        }
         write!(f, "{}", self.hazards)
     }
 }

@@ -47,6 +47,11 @@ impl Past {
     pub(super) fn is_excused(&self) -> bool {
         self.acting.is_some_and(|node| self.misled_by.contains(&node))
     }
+
+    /// The node will not start on the copy of its disk: it is gone.
+    pub(super) fn drop_copy(&mut self, node: NodeId) {
+        self.copy.take_if(|(of, _)| *of == node);
+    }
 }
 
 /// True when some replica on the disk would lead a group alone: whoever asks it gets an answer, whatever others refuse.
@@ -111,7 +116,8 @@ impl World {
         let order = (0..self.options.nodes).map(|step| (first.0 + step - 1) % self.options.nodes + 1);
         for node in order.map(NodeId) {
             let process = &self.nodes[at(node)];
-            if !self.past.right.contains_key(&node) && !rules_alone(&process.ledgers) {
+            let is_away = self.past.right.contains_key(&node) || self.placing.gone.contains(&node);
+            if !is_away && !rules_alone(&process.ledgers) {
                 let copy = process.copy(&mut self.plan.rng().fork("copy"));
                 self.past.copy = Some((node, copy));
                 return;
@@ -122,9 +128,9 @@ impl World {
     /// Every other node has heard of more than the copy knows, or will with its first start.
     fn is_known_better(&self, node: NodeId, copy: &Kept) -> bool {
         let records = records(&copy.ledgers);
-        let mut others = self.nodes.iter().filter(|other| other.id != node);
+        let mut others = self.living().into_iter().filter(|other| *other != node);
         others.all(|other| {
-            let heard = self.past.heard.get(&(other.id, node));
+            let heard = self.past.heard.get(&(other, node));
             heard.is_some_and(|heard| *heard > records + 1)
         })
     }

@@ -19,6 +19,14 @@ pub struct Totals {
     pub splits: u64,
     pub merges: u64,
     pub merges_undone: u64,
+    pub operations: u64,
+    pub moves: u64,
+    pub cancels: u64,
+    pub drains: u64,
+    pub labels: u64,
+    pub decommissions: u64,
+    pub deaths: u64,
+    pub recalls: u64,
     pub made: u64,
     pub removed: u64,
     pub writes: u64,
@@ -67,6 +75,14 @@ macro_rules! fields {
             splits,
             merges,
             merges_undone,
+            operations,
+            moves,
+            cancels,
+            drains,
+            labels,
+            decommissions,
+            deaths,
+            recalls,
             made,
             removed,
             writes,
@@ -132,6 +148,9 @@ impl Totals {
         // A rare fault may miss a short run; one that should have come three times must have come.
         let due =
             |every: Option<Every>| u64::from(every.is_some_and(|every| every.gap * 3 <= options.safety));
+        let placement = options.placement.as_ref();
+        let may_move = placement.is_some_and(|placement| placement.has_room(options.nodes));
+        let may_die = placement.is_some_and(|placement| placement.death.is_some());
         let demands = [
             ("writes", self.writes, 20),
             ("reads", self.reads, 3),
@@ -139,6 +158,8 @@ impl Totals {
             ("crashes", self.crashes, due(options.crashes)),
             ("partitions", self.partitions, due(options.partitions)),
             ("pauses", self.pauses, due(options.pauses)),
+            ("moves", self.moves, u64::from(may_move)),
+            ("deaths", self.deaths, u64::from(may_die)),
             ("full lanes", self.full_lanes, due(options.hazards.full_lanes)),
             ("hangs", self.hangs, due(options.hazards.hangs)),
             ("orders", self.orders, due(options.hazards.orders)),

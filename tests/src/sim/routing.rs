@@ -85,7 +85,7 @@ impl Router {
             .collect();
         view.learn(&known);
         let outbox = Outbox::default();
-        let (orders, calls) = (outbox.clone(), outbox.clone());
+        let (orders, calls, clock) = (outbox.clone(), outbox.clone(), time.clone());
         let requests = Requests::unattended(Wiring {
             node,
             view: view.clone(),
@@ -94,11 +94,11 @@ impl Router {
             metrics: super::product::metrics(),
             traces: vec![Arc::default()],
             worker_of: Arc::new(|_| 0),
-            now: Arc::new(move || time.instant()),
+            now: Arc::new(move || clock.instant()),
         });
         requests.heed(Arc::new(|_| true)); // no node here is older than another
         Router {
-            envoy: Envoy::new(node, &requests, &view, options, bug),
+            envoy: Envoy::new(node, (&requests, &view), time, options, bug),
             requests,
             view,
             outbox,
@@ -223,9 +223,9 @@ impl World {
         self.pass_later(number, Passing::Request(request));
     }
 
-    fn is_linked(&mut self, from: NodeId, to: NodeId) -> bool {
+    pub(super) fn is_linked(&self, from: NodeId, to: NodeId) -> bool {
         let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
-        !is_cut && self.node(to).is_up()
+        !is_cut && self.nodes[super::trouble::at(to)].is_up()
     }
 
     fn pass_later(&mut self, number: u64, what: Passing) {

@@ -181,6 +181,10 @@ finds! {
     a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
     a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
     an_id_that_is_granted_twice_is_seen: MetaForgetsGrants, "ids are used once", 40;
+    an_operation_that_its_leader_drops_never_ends: LeaderDropsOperations, "every operation ends", 10;
+    a_replica_that_stays_on_a_dead_node_breaks_the_rules: NobodyCountsAsDead, "is dead or leaves", 40;
+    replicas_that_stay_in_one_zone_break_the_rules: SchedulerIgnoresLabels, "is farther from the others", 40;
+    a_live_voter_that_goes_for_a_dead_one_is_seen: LiveVoterGoesForDead, "no live voter goes for a dead one", 20;
     a_link_that_denies_what_it_sent_is_found: LinkDeniesSending, "a write takes effect once", 40;
     an_old_disk_that_is_taken_for_the_right_one_loses_writes: GateTakesOldDisks, "I5 commit needs a durable majority", 60;
     a_forged_vote_breaks_election_safety: NetworkForgesVotes, "election safety", 100;

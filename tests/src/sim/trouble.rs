@@ -6,7 +6,7 @@ use super::faults::{ALL, Fault};
 use super::progress::Progress;
 use super::schedule::Happening;
 use super::world::World;
-use multiraft::{Control, Event, GroupId, NodeId};
+use multiraft::{Control, Event, GroupId, NodeId, ReplicaId};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
@@ -56,6 +56,8 @@ pub(super) enum Phase {
     Core { since: Nanos, silent: BTreeSet<GroupId> },
     /// All is well since `since`: every group must serve a write called after that.
     Service { since: Nanos, silent: BTreeSet<GroupId> },
+    /// Clients are quiet: every operation must end, and replicas come to where they belong.
+    Placing { since: Nanos },
     /// Clients are quiet: every replica must reach the same state, and every request its answer.
     Agreement { since: Nanos },
     /// Nobody asks for anything: nobody may say anything, be all nodes there or all but one.
@@ -98,6 +100,7 @@ impl World {
             Fault::Change => self.change(),
             Fault::Split => self.split(),
             Fault::Merge => self.merge(),
+            Fault::Operate => self.operate(),
             Fault::FullLane => self.fill_lane(),
             Fault::Hang => self.hang(),
             Fault::Order => self.order_something(),
@@ -142,7 +145,8 @@ impl World {
             }
             return;
         }
-        if !self.node(node).is_up() && !self.core.down.contains(&node) {
+        let stays_down = self.core.down.contains(&node) || self.placing.gone.contains(&node);
+        if !self.node(node).is_up() && !stays_down {
             self.transcript
                 .note(self.now, "restart", &[node.0], || format!("{node} restart"));
             self.start(node);
@@ -196,6 +200,11 @@ impl World {
         let Some(node) = self.leader(group).filter(|node| self.nodes[at(*node)].is_up()) else {
             return;
         };
+        self.order_transfer(node, group, target);
+    }
+
+    /// The number of the order.
+    pub(super) fn order_transfer(&mut self, node: NodeId, group: GroupId, target: ReplicaId) -> u64 {
         let number = self.order(node, Fault::Transfer);
         let ticket = self.ticket(number);
         let worker = self.node(node).home(group);
@@ -210,6 +219,7 @@ impl World {
         };
         self.node(node).seats[worker].sender.push(Event::Control(order));
         self.wake(node, worker);
+        number
     }
 
     /// True while nothing has healed.
@@ -223,6 +233,7 @@ impl World {
             return self.begin_aftermath();
         }
         self.put_all_back();
+        self.recall_needed();
         let core = self.draw_core();
         self.transcript
             .note(self.now, "heal", &[], || format!("{core:?} heal"));
@@ -232,7 +243,7 @@ impl World {
         let nodes: Vec<NodeId> = (1..=self.options.nodes).map(NodeId).collect();
         for node in &nodes {
             self.refresh(*node);
-            if !core.contains(node) {
+            if !core.contains(node) && !self.placing.gone.contains(node) {
                 self.leave_out(*node);
             }
         }
@@ -248,7 +259,7 @@ impl World {
 
     /// Leaves out whom a quorum of every group can do without, in random order, but not always.
     fn draw_core(&mut self) -> BTreeSet<NodeId> {
-        let mut core: BTreeSet<NodeId> = (1..=self.options.nodes).map(NodeId).collect();
+        let mut core: BTreeSet<NodeId> = self.living().into_iter().collect();
         if core.iter().any(|node| self.is_change_due(*node)) {
             return core; // which nodes that change will need, no log says yet
         }
@@ -310,7 +321,7 @@ impl World {
             .note(self.now, "heal all", &[], || "everything heals".to_owned());
         self.network.heal();
         self.core.down.clear();
-        self.clients.nodes = (1..=self.options.nodes).map(NodeId).collect();
+        self.clients.nodes = self.living();
         for node in self.clients.nodes.clone() {
             self.node(node).hung_until = 0;
             self.restart(node);
@@ -351,7 +362,7 @@ impl World {
         let groups = groups
             .iter()
             .filter(|group| **group != GroupId::META && self.merges && self.options.load.routed == 1000);
-        let nodes = (1..=self.options.nodes).map(NodeId);
+        let nodes = self.living().into_iter();
         let pairs = nodes.flat_map(|node| groups.clone().map(move |group| (node, *group)));
         self.core.unfound = pairs.collect();
     }
@@ -387,8 +398,16 @@ impl World {
     /// Moves on when what the phase waits for is there. Complains when nothing comes nearer any more; a cluster that is
     /// still under way after a long time proves nothing.
     pub(super) fn judge(&mut self) {
+        self.recall_needed();
+        self.switch_off_some();
         self.watch_progress();
         let now = self.now;
+        let mut name = match self.phase {
+            Phase::Core { .. } => CORE_LIVENESS,
+            Phase::Rest { .. } => REST,
+            Phase::Waking { .. } => WAKING,
+            _ => LIVENESS,
+        };
         let (since, missing) = match &self.phase {
             Phase::Safety | Phase::Over => return,
             Phase::Aftermath { .. } => return self.phase = Phase::Over,
@@ -397,17 +416,16 @@ impl World {
                 (*since, missing)
             }
             Phase::Core { since, silent } | Phase::Waking { since, silent } => (*since, self.silence(silent)),
+            &Phase::Placing { since } => {
+                let (owed, missing) = self.unplaced(since).unzip();
+                name = owed.unwrap_or(name);
+                (since, missing)
+            }
             Phase::Rest { since } => (*since, self.noise(*since)),
             Phase::Agreement { since } | Phase::Settling { since } => (*since, self.disagreement(*since)),
         };
         match missing {
             Some((moved, text)) if now - moved > self.options.recovery_max() => {
-                let name = match self.phase {
-                    Phase::Core { .. } => CORE_LIVENESS,
-                    Phase::Rest { .. } => REST,
-                    Phase::Waking { .. } => WAKING,
-                    _ => LIVENESS,
-                };
                 self.checkers.fail(name, text);
             }
             Some((_, text)) if now - since > LONGEST * self.options.recovery_max() => {
@@ -517,6 +535,14 @@ impl World {
                 since: now,
                 silent: self.members.groups().into_iter().collect(),
             },
+            Phase::Service { .. } if self.is_placed => {
+                self.clients.is_quiet = true;
+                Phase::Placing { since: now }
+            }
+            Phase::Placing { .. } => {
+                self.end_placement();
+                Phase::Agreement { since: now }
+            }
             Phase::Service { .. } => {
                 self.clients.is_quiet = true;
                 Phase::Agreement { since: now }

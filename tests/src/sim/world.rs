@@ -15,6 +15,7 @@ use super::network::{self, Network};
 use super::node::{Node, founders};
 use super::options::Options;
 use super::past::Past;
+use super::placing::Placing;
 use super::progress::Progress;
 use super::report::Totals;
 use super::rng::Rng;
@@ -57,6 +58,8 @@ pub(super) struct World {
     pub(super) calls: Calls,
     /// Disks that went back in time.
     pub(super) past: Past,
+    /// Nodes that are gone, and what is under way, where the cluster places its replicas itself.
+    pub(super) placing: Placing,
     /// Who is left out while the rest must serve.
     pub(super) core: Core,
     /// When some replica said something last.
@@ -67,6 +70,8 @@ pub(super) struct World {
     pub(super) unfinished: Option<String>,
     /// Ranges merge in this run.
     pub(super) merges: bool,
+    /// Replicas of the meta group move in this run.
+    pub(super) is_placed: bool,
     /// The id that the first new group was given.
     pub(super) first_id: Option<u64>,
     /// What each replica showed last: leader or not, term, commit.
@@ -105,11 +110,13 @@ impl World {
             streams: Streams::default(),
             calls: Calls::default(),
             past: Past::default(),
+            placing: Placing::default(),
             core: Core::default(),
             spoken: 0,
             progress: Progress::default(),
             unfinished: None,
             merges: options.merges.is_some(),
+            is_placed: options.placement.is_some(),
             first_id: None,
             shown: BTreeMap::new(),
             nodes,
@@ -165,6 +172,7 @@ impl World {
             Happening::Carry { number } => self.carry(number),
             Happening::Attend { node, life } => self.attend(node, life),
             Happening::Visit { node, life } => self.visit(node, life),
+            Happening::Look { node, life } => self.look(node, life),
             Happening::Pass { number, what } => self.travel(number, what),
             Happening::Heal => self.heal(),
             Happening::Judge => self.judge(),
@@ -185,6 +193,7 @@ impl World {
         self.past.acting = Some(node);
         let (restored, missing) = self.node(node).start(now, &options, bug);
         self.visit_later(node);
+        self.look_later(node);
         self.greet(node);
         if !self.is_strange(node) {
             self.check_start(node, &restored, missing);
@@ -290,7 +299,11 @@ impl World {
         let news = self.node(node).seats[place.worker].machine.lock().take_news();
         for step in news {
             match &step {
-                Step::Applied(applied) => self.members.on_applied(applied),
+                Step::Applied(applied) => {
+                    if self.members.on_applied(applied) {
+                        self.placing.changed = self.now;
+                    }
+                }
                 Step::Split(_, ranges) => self.learn_split(node, ranges),
                 Step::Forgotten(group) => {
                     self.totals.removed += 1;

@@ -1,0 +1,378 @@
+//! A node's part in placing replicas, with the product's own functions: its `Replicator` carries out operations and adds what ranges lack,
+//! its `Planner` begins operations while it leads the meta group, and operators' orders are weighed there. Played are only the workers'
+//! handles, who is heard, and when each of them has its turn. What takes a minute in the product takes a second here.
+
+use super::bugs::Bug;
+use super::clock::{MS, Nanos, Time};
+use super::schedule::Happening;
+use super::trouble::{Phase, at};
+use super::world::World;
+use flotilla::balance::gather::compose;
+use flotilla::balance::orders::{Order, weigh};
+use flotilla::balance::scheduler::{Begun, Planner};
+use flotilla::balance::{Health, Node, Picture};
+use flotilla::meta::{Answer, Command, Due, Ending, Failed, Fleet, NodeRecord, Placement, Planned};
+use flotilla::ranges::local::Local;
+use flotilla::ranges::merge::Merger;
+use flotilla::ranges::replicate::{LATER, Replicator};
+use flotilla::ranges::steps::Places;
+use flotilla::view::View;
+use multiraft::host::Failure;
+use multiraft::{GroupId, MemberChange, NodeId, Outcome, Refusal, ReplicaId, Status};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context as Polling, Poll};
+use std::time::Instant;
+use tokio::sync::{oneshot, watch};
+
+/// So many times as fast goes the time by which placement waits and gives up.
+const HASTE: u32 = 60;
+/// Who was heard so lately is there.
+const LIVE: Nanos = 100 * MS;
+
+/// What the meta group told a process last.
+#[derive(Default)]
+pub(super) struct News {
+    pub(super) fleet: watch::Sender<Fleet>,
+    pub(super) placement: watch::Sender<Option<Placement>>,
+}
+
+/// What a leader's worker is told.
+#[derive(Debug)]
+enum Request {
+    Change(Vec<MemberChange>),
+    Transfer(ReplicaId),
+}
+
+/// A process, as the world showed it at its last look.
+#[derive(Default)]
+struct Played {
+    time: Time,
+    /// Whom it hears, and whom they do.
+    links: RefCell<BTreeMap<NodeId, BTreeSet<NodeId>>>,
+    health: RefCell<BTreeMap<NodeId, Health>>,
+    /// Who waits for the next look.
+    asked: RefCell<Vec<(GroupId, oneshot::Sender<Status>)>>,
+    requests: RefCell<Vec<(GroupId, Request, oneshot::Sender<Outcome>)>>,
+}
+
+impl Played {
+    async fn ask(&self, group: GroupId, request: Request) -> Result<(), Failure> {
+        let (reply, outcome) = oneshot::channel();
+        self.requests.borrow_mut().push((group, request, reply));
+        match outcome.await {
+            Ok(Outcome::Answered(_)) => Ok(()),
+            Ok(Outcome::Refused(refusal)) => Err(Failure::Refused(refusal)),
+            Ok(Outcome::Unknown) | Err(_) => Err(Failure::Unknown),
+        }
+    }
+}
+
+impl Local for Played {
+    fn now(&self) -> Instant {
+        self.time.hastened(HASTE)
+    }
+
+    async fn pause(&self) {} // the next status is waited for
+
+    async fn status(&self, group: GroupId) -> Option<Status> {
+        let (reply, status) = oneshot::channel();
+        self.asked.borrow_mut().push((group, reply));
+        let mut status = status.await.ok()?;
+        status.peers.iter_mut().for_each(|peer| peer.silent *= HASTE);
+        Some(status)
+    }
+
+    async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {
+        self.ask(group, Request::Change(changes)).await
+    }
+
+    async fn transfer(&self, group: GroupId, heir: ReplicaId) -> Result<(), Failure> {
+        self.ask(group, Request::Transfer(heir)).await
+    }
+
+    fn live(&self) -> BTreeSet<NodeId> {
+        self.links.borrow().keys().copied().collect()
+    }
+
+    async fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> bool {
+        let links = self.links.borrow();
+        let reaches =
+            |its: &BTreeSet<NodeId>| others.iter().all(|other| *other == node || its.contains(other));
+        links.get(&node).is_some_and(reaches)
+    }
+}
+
+/// What has come to its end.
+enum Done {
+    /// True: the range needs nothing more.
+    Tended(GroupId, bool),
+    Planned(Begun),
+    /// What the meta group took of an operator.
+    Ordered(Option<Command>),
+}
+
+/// Who places replicas for a node's process.
+pub(super) struct Steward {
+    replicator: Rc<Replicator<Played>>,
+    tasks: Vec<Pin<Box<dyn Future<Output = Done>>>>,
+    tended: BTreeSet<GroupId>,
+    /// Ranges to come back to, and when.
+    unsettled: BTreeMap<GroupId, Instant>,
+    known: Option<(Places, usize)>,
+    /// None while it plans.
+    begun: Option<Begun>,
+    /// When it heard each node last, or began to listen.
+    heard: BTreeMap<NodeId, Nanos>,
+    bug: Option<Bug>,
+}
+
+impl Steward {
+    pub(super) fn new(merger: Merger, view: &View, news: &News, time: Time, bug: Option<Bug>) -> Steward {
+        let due = Arc::new(Due::default());
+        let notes = Arc::clone(&due);
+        view.tell(move |group, _| notes.note(group));
+        let replicator = Replicator {
+            node: merger.node,
+            client: merger.client.clone(),
+            view: view.clone(),
+            local: Played {
+                time,
+                ..Played::default()
+            },
+            fleet: news.fleet.subscribe(),
+            placement: news.placement.subscribe(),
+            due,
+            merger,
+            loads: Arc::default(),
+            recent: Default::default(),
+        };
+        Steward {
+            replicator: Rc::new(replicator),
+            tasks: Vec::new(),
+            tended: BTreeSet::new(),
+            unsettled: BTreeMap::new(),
+            known: None,
+            begun: Some(Begun::default()),
+            heard: BTreeMap::new(),
+            bug,
+        }
+    }
+
+    /// Who is not heard for long is dead, unless somebody who is heard hears him.
+    fn listen(&mut self, links: &BTreeMap<NodeId, BTreeSet<NodeId>>, now: Nanos, dead_after: Nanos) {
+        let (own, local) = (self.replicator.node, &self.replicator.local);
+        let mut live = links.clone();
+        live.retain(|node, _| links[&own].contains(node));
+        for node in links.keys() {
+            let heard = self.heard.entry(*node).or_insert(now.saturating_sub(LIVE));
+            if *node == own || live.contains_key(node) {
+                *heard = now;
+            }
+            let is_doubted = live.values().any(|its| its.contains(node));
+            let health = match now - *heard {
+                silent if silent < LIVE => Health::Live,
+                silent if silent < dead_after || is_doubted => Health::Silent(0),
+                _ if self.bug == Some(Bug::NobodyCountsAsDead) => Health::Silent(0),
+                _ => Health::Dead,
+            };
+            local.health.borrow_mut().insert(*node, health);
+        }
+        local.links.replace(live);
+    }
+
+    /// Looks after the ranges that are due, each once at a time.
+    fn tend(&mut self) {
+        let replicator = &self.replicator;
+        let placement = replicator.placement.borrow().clone();
+        placement.iter().for_each(|placement| replicator.hear(placement));
+        replicator.look_at_all_if_new(&mut self.known);
+        let now = replicator.local.now();
+        let again = self.unsettled.iter().filter(|(_, when)| **when <= now);
+        again.for_each(|(group, _)| replicator.due.note(*group));
+        self.unsettled.retain(|_, when| *when > now);
+        while let Some(group) = replicator.due.take_one() {
+            if self.tended.insert(group) {
+                let replicator = Rc::clone(replicator);
+                let tended = async move { Done::Tended(group, replicator.tend(group).await) };
+                self.tasks.push(Box::pin(tended));
+            } else {
+                self.unsettled.entry(group).or_insert(now + LATER);
+            }
+        }
+    }
+
+    /// A round of the scheduler, if this node leads the meta group.
+    fn plan(&mut self, wall: u64) {
+        let (replicator, bug) = (Rc::clone(&self.replicator), self.bug);
+        if replicator.view.leads(GroupId::META).is_none() {
+            self.begun = self.begun.take().map(|_| Begun::default());
+        } else if let Some(mut begun) = self.begun.take() {
+            self.tasks.push(Box::pin(async move {
+                if let Ok(picture) = picture(&replicator, bug).await {
+                    let (client, now) = (replicator.client.clone(), replicator.local.now());
+                    let _ = Planner { client }.go_on(picture, &mut begun, (now, wall)).await;
+                }
+                Done::Planned(begun)
+            }));
+        }
+    }
+
+    /// An operator's order is weighed, and passed on. None: he cancels the oldest operation.
+    pub(super) fn order(&mut self, order: Option<Order>) {
+        let replicator = Rc::clone(&self.replicator);
+        let taken = async move {
+            let picture = picture(&replicator, None).await.ok()?;
+            let command = match order {
+                Some(order) => weigh(&picture, &order).ok()?.command?,
+                None => Command::End {
+                    id: picture.running.first()?.id,
+                    ending: Ending::Cancelled,
+                    reason: "by an operator".to_owned(),
+                },
+            };
+            let answer = replicator.client.order(&command).await.ok()?;
+            (!matches!(answer, Answer::Refused(_))).then_some(command)
+        };
+        self.tasks.push(Box::pin(async { Done::Ordered(taken.await) }));
+    }
+
+    /// Goes on with everything: the orders that the meta group has taken.
+    pub(super) fn go_on(&mut self, polling: &mut Polling<'_>) -> Vec<Command> {
+        let mut taken = Vec::new();
+        for mut task in std::mem::take(&mut self.tasks) {
+            match task.as_mut().poll(polling) {
+                Poll::Pending => self.tasks.push(task),
+                Poll::Ready(Done::Tended(group, is_settled)) => {
+                    self.tended.remove(&group);
+                    let later = self.replicator.local.now() + LATER;
+                    self.unsettled.extend((!is_settled).then_some((group, later)));
+                }
+                Poll::Ready(Done::Planned(begun)) => self.begun = Some(begun),
+                Poll::Ready(Done::Ordered(command)) => taken.extend(command),
+            }
+        }
+        taken
+    }
+
+    /// What it takes to be under way in a group, and the nodes that it hears.
+    pub(super) fn knows(&self, group: GroupId) -> (Option<Planned>, BTreeSet<NodeId>) {
+        let operation = self.replicator.operation(group);
+        let planned = operation.map(|operation| operation.planned);
+        (planned, self.replicator.local.live())
+    }
+}
+
+/// What a node knows when it decides. Ranges weigh the same: nobody asks how much they are used.
+async fn picture(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<Picture, Failed> {
+    let client = &replicator.client;
+    let (overview, placement) = (client.overview(0).await?, client.placement().await?);
+    let map = client.map().await?;
+    let health = replicator.local.health.borrow();
+    let node = |NodeRecord {
+                    mut member, state, ..
+                }| {
+        member
+            .labels
+            .retain(|_, _| bug != Some(Bug::SchedulerIgnoresLabels));
+        let node = Node {
+            state,
+            health: health.get(&member.node).copied().unwrap_or(Health::Silent(0)),
+            unfit: String::new(),
+            labels: member.labels,
+        };
+        (member.node.0, node)
+    };
+    let nodes = overview.nodes.into_iter().map(node).collect();
+    Ok(compose(nodes, overview.meta.as_ref(), &map, placement))
+}
+
+impl World {
+    pub(super) fn steward(&mut self, node: NodeId) -> Option<&mut Steward> {
+        self.node(node).router.as_mut()?.envoy.steward.as_mut()
+    }
+
+    pub(super) fn look_later(&mut self, node: NodeId) {
+        if self.steward(node).is_some() {
+            let (at, life) = (self.now + self.rng.between(5, 80) * MS, self.node(node).life);
+            self.schedule.push(at, Happening::Look { node, life });
+        }
+    }
+
+    /// It is time for a node to look where replicas are.
+    pub(super) fn look(&mut self, node: NodeId, life: u64) {
+        if !self.is_life((node, life)) {
+            return;
+        }
+        self.look_later(node);
+        let (now, links) = (self.now, self.links());
+        let process = &mut self.nodes[at(node)];
+        let steward = process
+            .router
+            .as_mut()
+            .and_then(|router| router.envoy.steward.as_mut());
+        let (Some(steward), Some(placement)) = (steward, &self.options.placement) else {
+            return;
+        };
+        if process.paused_until > now {
+            return;
+        }
+        steward.listen(&links, now, placement.dead_after);
+        steward.tend();
+        steward.plan(process.clock.stamp(now).0);
+        for (group, reply) in steward.replicator.local.asked.take() {
+            let status = process.seats[process.home(group)].worker.status(group);
+            if let Some(status) = status {
+                let _ = reply.send(status);
+            }
+        }
+        self.router(node).envoy.wake();
+        self.route(node);
+    }
+
+    /// Whom each node hears.
+    fn links(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        let nodes = || self.nodes.iter().map(|node| node.id);
+        let heard = |node| nodes().filter(move |other| self.hears(node, *other)).collect();
+        nodes().map(|node| (node, heard(node))).collect()
+    }
+
+    /// True when the other one answers the node.
+    pub(super) fn hears(&self, node: NodeId, other: NodeId) -> bool {
+        node != other && self.is_linked(node, other) && self.nodes[at(other)].paused_until <= self.now
+    }
+
+    /// Tells a node's workers what its replicator wants. Not while some nodes are left out: it is settled who is needed then.
+    pub(super) fn pass_requests(&mut self, node: NodeId) {
+        let requests = self
+            .steward(node)
+            .map(|steward| steward.replicator.local.requests.take());
+        for (group, request, reply) in requests.unwrap_or_default() {
+            if let Phase::Core { .. } = self.phase {
+                let _ = reply.send(Outcome::Refused(Refusal::Stopping));
+                continue;
+            }
+            let number = match request {
+                Request::Change(mut changes) => {
+                    self.watch_change(node, group, &mut changes);
+                    self.order_change(node, group, changes)
+                }
+                Request::Transfer(target) => self.order_transfer(node, group, target),
+            };
+            self.placing.replies.insert(number, (node, reply));
+        }
+    }
+
+    /// A worker's answer reaches the replicator that waits for it.
+    pub(super) fn reply(&mut self, number: u64, outcome: &Outcome) {
+        if let Some((node, reply)) = self.placing.replies.remove(&number)
+            && reply.send(outcome.clone()).is_ok()
+            && self.node(node).paused_until <= self.now
+        {
+            self.route(node);
+        }
+    }
+}
