@@ -17,9 +17,13 @@ pub(crate) fn mix(mut x: u64) -> u64 {
 /// Folds bytes into a running hash: order matters.
 pub(crate) fn fold(hash: u64, bytes: &[u8]) -> u64 {
     let mut hash = mix(hash ^ bytes.len() as u64);
-    for chunk in bytes.chunks(8) {
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
+        hash = mix(hash.rotate_left(5) ^ u64::from_le_bytes(*word));
+    }
+    if !rest.is_empty() {
         let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
+        word[..rest.len()].copy_from_slice(rest);
         hash = mix(hash.rotate_left(5) ^ u64::from_le_bytes(word));
     }
     hash
