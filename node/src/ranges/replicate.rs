@@ -17,7 +17,7 @@ use crate::ranges::merge::{Merger, Stopped};
 use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete};
 use crate::view::View;
 use multiraft::host::Failure;
-use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Status};
+use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Sending, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -64,6 +64,8 @@ pub struct Replicator<L> {
 pub struct Recent {
     begun: BTreeMap<GroupId, Operation>,
     ended: BTreeSet<u64>,
+    /// Since when there is no link to a member's node.
+    missed: BTreeMap<NodeId, Instant>,
 }
 
 /// What is being done for one range.
@@ -134,7 +136,8 @@ impl<L: Local> Replicator<L> {
     /// News of the meta group: ranges led here for which there is something to do are looked at.
     pub fn hear(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
-        let mut recent = self.recent();
+        let (live, mut recent) = (self.local.live(), self.recent());
+        recent.missed.retain(|node, _| !live.contains(node));
         recent.ended.retain(|id| running.contains(id));
         recent
             .begun
@@ -169,9 +172,10 @@ impl<L: Local> Replicator<L> {
         }
         let mut task = Task::default();
         while self.view.leads(group).is_some() {
-            let Some(status) = self.local.status(group).await else {
+            let Some(mut status) = self.local.status(group).await else {
                 return false;
             };
+            self.heed_links(&mut status);
             let (nodes, operation) = (self.nodes(), self.operation(group));
             if let Some(settled) = self.merge(group, operation.as_ref()).await {
                 return settled;
@@ -196,6 +200,19 @@ impl<L: Local> Replicator<L> {
             self.local.pause().await;
         }
         true // the range has another leader, which goes on
+    }
+
+    /// A member without a link does not follow, and is silent for as long. Its leader may not know: one that has nothing to send takes it
+    /// for caught up, and one that rests counts no time.
+    fn heed_links(&self, status: &mut Status) {
+        let (live, now) = (self.local.live(), self.local.now());
+        for peer in &mut status.peers {
+            let home = status.membership.nodes.get(&peer.id);
+            if let Some(home) = home.filter(|home| !live.contains(home)) {
+                let since = *self.recent().missed.entry(*home).or_insert(now);
+                (peer.sending, peer.silent) = (Sending::Probe, peer.silent.max(now - since));
+            }
+        }
     }
 
     /// A range that is to merge, or was frozen for that, is looked after before its members are. None: it is neither.
