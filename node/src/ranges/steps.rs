@@ -158,6 +158,17 @@ fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> St
     if !group.votes(old) {
         return Step::Change(vec![MemberChange::Remove(old)]);
     }
+    let staying = group
+        .membership
+        .voters
+        .iter()
+        .filter(|id| **id != old)
+        .chain(&learner);
+    let lost = staying.clone().filter(|id| group.is_lost(**id)).count();
+    if lost > 0 && lost * 2 >= staying.count() {
+        let why = "others were not heard for too long, and without this replica there would be no majority";
+        return Step::End(Ending::Failed, why.to_owned());
+    }
     if old == group.status.id {
         return match (group.heir(), learner) {
             (Some(heir), _) => Step::HandOver(heir),
@@ -478,6 +489,20 @@ mod tests {
         assert_eq!(
             (&story[..], after.membership.voters.len()),
             (&["Failed".to_owned()][..], 1)
+        );
+    }
+
+    #[test]
+    fn a_live_voter_stays_where_the_others_are_no_majority_any_more() {
+        let mut status = group(&[1, 2, 3], &[]);
+        status.peers[1].silent = PATIENCE * 2;
+        assert_eq!(
+            played(OperationKind::RemoveReplica, 2, status.clone()).0,
+            ["Failed"]
+        );
+        assert_eq!(
+            played(OperationKind::RemoveReplica, 3, status).0,
+            ["[Remove(ReplicaId(3))]", "Done"]
         );
     }
 
