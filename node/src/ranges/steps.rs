@@ -192,28 +192,27 @@ pub(super) fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         return Step::Wait;
     }
     let homes: BTreeSet<NodeId> = membership.nodes.values().copied().collect();
-    if let Some(lost) = membership.learners.iter().find(|id| group.is_lost(**id)) {
-        return match add(&homes, nodes) {
-            Step::Add(..) => Step::Change(vec![MemberChange::Remove(*lost)]),
-            _ => Step::Nobody,
-        };
-    }
+    let learners = membership.learners.iter().copied();
+    let (lost, others): (Vec<ReplicaId>, Vec<ReplicaId>) = learners.partition(|id| group.is_lost(*id));
     let wanted = wanted(id, nodes.places.len(), nodes.wanted);
-    if !membership.learners.iter().all(|id| group.follows(*id)) {
-        Step::Wait
-    } else if homes.len() < wanted {
-        add(&homes, nodes)
-    } else {
-        let voters = odd(homes.len().min(wanted));
-        let learners = membership.learners.iter().copied();
-        let promoted: Vec<MemberChange> = learners
-            .take(voters.saturating_sub(membership.voters.len()))
-            .map(MemberChange::Promote)
-            .collect();
-        match promoted.is_empty() {
-            true => Step::Nothing,
-            false => Step::Change(promoted),
-        }
+    let otherwise = match homes.len() < wanted || !lost.is_empty() {
+        true => add(&homes, nodes),
+        false => Step::Nothing,
+    };
+    match (&otherwise, lost.first()) {
+        (Step::Add(..), Some(lost)) => return Step::Change(vec![MemberChange::Remove(*lost)]),
+        _ if !others.iter().all(|id| group.follows(*id)) => return Step::Wait,
+        (Step::Add(..), None) => return otherwise,
+        _ => {} // those that are there vote, also if one is missing
+    }
+    let voters = odd((homes.len() - lost.len()).min(wanted));
+    let promoted = others
+        .into_iter()
+        .take(voters.saturating_sub(membership.voters.len()));
+    let promoted: Vec<MemberChange> = promoted.map(MemberChange::Promote).collect();
+    match promoted.is_empty() {
+        true => otherwise,
+        false => Step::Change(promoted),
     }
 }
 
@@ -351,6 +350,18 @@ mod tests {
             promoted(&[4, 5]),
             "where ranges are to have more replicas than there are nodes"
         );
+    }
+
+    #[test]
+    fn learners_vote_though_no_node_is_there_for_the_last_replica() {
+        let mut nodes = nodes(&[None; 5]);
+        nodes.replicas.remove(&NodeId(5));
+        let step = |status: &Status| complete(GroupId::META, status, &nodes);
+        assert_eq!(step(&group(&[1], &[2, 3, 4])), promoted(&[2, 3]));
+        assert_eq!(step(&group(&[1, 2, 3], &[4])), Step::Nobody);
+        let mut status = group(&[1], &[2, 3, 4, 5]);
+        status.peers[3].silent = PATIENCE * 2;
+        assert_eq!(step(&status), promoted(&[2, 3]));
     }
 
     #[test]
