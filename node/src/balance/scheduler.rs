@@ -157,7 +157,7 @@ impl Planner {
             .iter()
             .filter(|(_, node)| node.state == NodeState::Leaving);
         for (id, _) in leaving {
-            if !picture.ranges.values().any(|range| range.homes.contains(id)) {
+            if is_empty(picture, *id) {
                 let why = "all its replicas are on other nodes: it may be switched off".to_owned();
                 self.client.set_node(NodeId(*id), NodeState::Left, why).await?;
                 tracing::info!(node = id, "a node has left the cluster, and may be switched off");
@@ -167,6 +167,30 @@ impl Planner {
     }
 }
 
+/// The node has no replica, and none is on its way there.
+fn is_empty(picture: &Picture, node: u64) -> bool {
+    let mut planned = picture.running.iter().map(|operation| &operation.planned);
+    let is_awaited = planned.any(|planned| planned.kind.changes(planned.node).0 == Some(NodeId(node)));
+    !is_awaited && !picture.ranges.values().any(|range| range.homes.contains(&node))
+}
+
 fn is_stuck(operation: &Operation, wall: u64) -> bool {
     wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{cluster, running, with_equal};
+    use super::*;
+
+    #[test]
+    fn a_node_has_not_left_while_a_replica_is_on_its_way_there() {
+        let mut picture = with_equal(cluster(&["a", "b", "c", "d"]), 1);
+        assert!(is_empty(&picture, 4) && !is_empty(&picture, 3));
+        let from = NodeId(3);
+        picture
+            .running
+            .push(running(OperationKind::MoveReplica { from }, 2, 4));
+        assert!(!is_empty(&picture, 4));
+    }
 }
