@@ -89,11 +89,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             Command::SetNode { node, state, reason } => self.set_node(node, state, reason),
             Command::Label { node, labels } => self.label(node, labels),
             Command::Configure(settings) => self.configure(settings),
-            Command::Merged { group, into } => {
-                map::end(self.state, &mut self.ledger, group);
-                rows::put(self.state, rows::numbered(Table::Merged, group.0), &into.0);
-                Ok(Answer::Done)
-            }
+            Command::Merged { group, into } => self.merged(group, into),
         }
     }
 

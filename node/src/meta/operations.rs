@@ -4,6 +4,7 @@
 use super::answer::{Answer, KnownRange, Refused};
 use super::apply::{Applier, Outcome, check_count, check_text};
 use super::limits::{ENDED_OPERATIONS_MAX, OPERATIONS_MAX};
+use super::map;
 use super::record::{Ending, JournalKind, Operation, OperationKind, OperationState, Planned};
 use super::rows::{self, GroupRow, Table};
 use crate::kv::State;
@@ -217,6 +218,21 @@ impl<S: State + ?Sized> Applier<'_, S> {
             format!("{}: {reason}", operation.state),
         );
         Ok(Answer::Done)
+    }
+
+    /// A group is over, and so is its operation: the group may never have a leader again who would say so.
+    pub(super) fn merged(&mut self, group: GroupId, into: GroupId) -> Outcome {
+        map::end(self.state, &mut self.ledger, group);
+        rows::put(self.state, rows::numbered(Table::Merged, group.0), &into.0);
+        let running: Vec<Operation> = rows::all(self.state, Table::Running);
+        let Some(operation) = running.iter().find(|operation| operation.planned.group == group) else {
+            return Ok(Answer::Done);
+        };
+        let ending = match operation.planned.kind {
+            OperationKind::MergeRange { .. } => Ending::Done,
+            _ => Ending::Failed,
+        };
+        self.end(operation.id, ending, "its neighbour has its keys".to_owned())
     }
 
     fn running(&self, id: u64) -> Result<Operation, Refused> {

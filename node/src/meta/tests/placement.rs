@@ -241,6 +241,10 @@ fn only_neighbours_merge_and_what_is_merged_never_comes_back() {
     for _ in 0..2 {
         assert_eq!(apply(&mut rows, 31, &end), Answer::Done);
     }
+    let Answer::Placement(placement) = ask(&rows, &Query::Placement) else {
+        panic!("no placement")
+    };
+    assert_eq!(placement.running, [], "nobody may be left to end the operation");
     apply(&mut rows, 32, &report(1, vec![range(2, "", None, 2)]));
     let Answer::Reported { refused, .. } = apply(&mut rows, 33, &report(1, vec![range(3, "m", None, 900)]))
     else {
