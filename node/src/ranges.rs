@@ -5,7 +5,7 @@ pub(crate) mod audit;
 pub mod local;
 pub mod merge;
 pub(crate) mod meta_sync;
-pub(crate) mod replicas;
+pub mod replicas;
 pub mod replicate;
 mod slow_disk;
 pub(crate) mod split;

@@ -1,11 +1,12 @@
 //! What `replicate.rs` needs of its own node: the replicas here, links, and time. The simulator plays them.
 
+use crate::apply::Loads;
 use crate::cluster::{gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use multiraft::host::{Failure, Rafts};
 use multiraft::{GroupId, MemberChange, NodeId, ReplicaId, Status};
 use std::collections::BTreeSet;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use transport_quic::Transport;
 
@@ -20,6 +21,8 @@ pub trait Local {
     fn pause(&self) -> impl Future<Output = ()>;
     /// The state of the group's replica: None when there is none, or its worker is slow to tell.
     fn status(&self, group: GroupId) -> impl Future<Output = Option<Status>>;
+    /// How much its range holds; None: it is being counted.
+    fn bytes(&self, group: GroupId) -> Option<u64>;
     /// As `Raft::change_membership`.
     fn change(&self, group: GroupId, changes: Vec<MemberChange>)
     -> impl Future<Output = Result<(), Failure>>;
@@ -34,6 +37,7 @@ pub trait Local {
 /// A real one.
 pub(crate) struct Process {
     pub(crate) rafts: Rafts,
+    pub(crate) loads: Arc<Loads>,
     pub(crate) transport: Weak<Transport>,
 }
 
@@ -49,6 +53,10 @@ impl Local for Process {
     async fn status(&self, group: GroupId) -> Option<Status> {
         let until = Instant::now() + STATUS_TIMEOUT;
         told(Some(self.rafts.of(group).metrics()), until).await
+    }
+
+    fn bytes(&self, group: GroupId) -> Option<u64> {
+        self.loads.rates().get(&group)?.bytes
     }
 
     async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {

@@ -29,7 +29,7 @@ pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>) {
 }
 
 /// A voter on one of these nodes that has all that it can have. Groups choose differently: nobody gets all leaderships of a node.
-pub(crate) fn heir(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> Option<ReplicaId> {
+pub fn heir(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> Option<ReplicaId> {
     let is_fit = |peer: &&PeerStatus| {
         let home = status.membership.nodes.get(&peer.id);
         let is_voter = status.membership.voters.contains(&peer.id);

@@ -6,7 +6,6 @@
 //! Missing replicas are added without a scheduler, so that a cluster grows whatever its versions are. Without a quorum of the meta group
 //! nothing begins.
 
-use crate::apply::Loads;
 use crate::merge::MERGED_BYTES_MAX;
 use crate::meta::{
     Due, Ending, Failed, Fleet, MetaClient, NodeState, Operation, OperationKind, OperationState, Placement,
@@ -53,8 +52,6 @@ pub struct Replicator<L> {
     pub due: Arc<Due>,
     /// Merges them.
     pub merger: Merger,
-    /// How large ranges are.
-    pub loads: Arc<Loads>,
     /// Operations that this node began or ended since the meta group was heard last.
     pub recent: Mutex<Recent>,
 }
@@ -221,7 +218,7 @@ impl<L: Local> Replicator<L> {
         let kind = operation.map(|operation| operation.planned.kind);
         let done = match (operation, kind, frozen) {
             (Some(operation), Some(OperationKind::MergeRange { into }), _) => {
-                let bytes = self.loads.rates().get(&group).and_then(|load| load.bytes);
+                let bytes = self.local.bytes(group);
                 let generation = self.view.of(group)?.generation;
                 let done = match bytes {
                     Some(bytes) if bytes > MERGED_BYTES_MAX && frozen.is_none() => {

@@ -676,10 +676,10 @@ impl Core {
                 client: MetaClient::new(service.clone(), meta_sync::PATIENCE),
                 timeout: merge::TIMEOUT,
             },
-            loads: self.loads.clone(),
             client: MetaClient::new(service, meta_sync::PATIENCE),
             view: self.view.clone(),
             local: Process {
+                loads: self.loads.clone(),
                 rafts: self.host.rafts(),
                 transport: Arc::downgrade(&self.transport),
             },

@@ -86,6 +86,10 @@ impl Local for Played {
         Some(status)
     }
 
+    fn bytes(&self, _: GroupId) -> Option<u64> {
+        Some(0)
+    }
+
     async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {
         self.ask(group, Request::Change(changes)).await
     }
@@ -147,7 +151,6 @@ impl Steward {
             placement: news.placement.subscribe(),
             due,
             merger,
-            loads: Arc::default(),
             recent: Default::default(),
         };
         Steward {
