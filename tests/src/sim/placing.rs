@@ -281,7 +281,7 @@ impl World {
     /// Where nothing has moved although all is in its place, the operator asks for it for a while longer.
     fn insists(&mut self, since: Nanos) -> bool {
         self.count_operations();
-        let insists = self.totals.moves == 0 && self.now < since + SECOND;
+        let insists = self.totals.moves == 0 && self.now < since + 2 * SECOND;
         if let Some(placement) = self.options.placement.as_ref().filter(|_| insists) {
             let undrain = of_node(placement.drained, Wish::Undrain);
             let (group, from) = self.draw_replica();

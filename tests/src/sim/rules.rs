@@ -33,24 +33,22 @@ impl Cluster<'_> {
         let is_lost =
             |home: &&NodeId| self.gone.contains(home) || self.in_state(stays).all(|node| node != **home);
         let off = homes.iter().filter(|home| self.gone.contains(home)).count();
-        let odd = least - (1 - least % 2);
-        match (homes.iter().find(is_lost), free.first()) {
-            _ if members.is_joint() => Some("its members still change".to_owned()),
-            _ if homes.len() > most && off * 2 < homes.len() => {
-                Some(format!("it should have {most} replicas"))
+        let learners = members
+            .learners
+            .iter()
+            .filter(|id| !self.gone.contains(&members.nodes[id]));
+        let able = least.min(members.voters.len() + learners.count());
+        Some(match (homes.iter().find(is_lost), free.first()) {
+            _ if members.is_joint() => "its members still change".to_owned(),
+            // The scheduler leaves alone what may have no majority.
+            _ if homes.len() > most && off * 2 < homes.len() => format!("it should have {most} replicas"),
+            (Some(lost), Some(free)) => {
+                format!("{lost} is dead or leaves, and {free} could take its replica")
             }
-            (Some(lost), Some(free)) => Some(format!(
-                "{lost} is dead or leaves, and {free} could take its replica"
-            )),
-            (_, Some(free)) if homes.len() < least => {
-                Some(format!("it lacks a replica, which {free} could have"))
-            }
-            (Some(_), None) => None,
-            _ if homes.len() >= least && members.voters.len() < odd => {
-                Some("too few of its replicas vote".to_owned())
-            }
-            _ => self.crowded(&homes, &free),
-        }
+            (_, Some(free)) if homes.len() < least => format!("it lacks a replica, which {free} could have"),
+            _ if members.voters.len() < able - (1 - able % 2) => "too few of its replicas vote".to_owned(),
+            _ => self.crowded(&homes, &free)?,
+        })
     }
 
     /// A replica that would have fewer others in its zone on a node that is free.

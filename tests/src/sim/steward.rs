@@ -11,9 +11,12 @@ use flotilla::balance::gather::compose;
 use flotilla::balance::orders::{Order, weigh};
 use flotilla::balance::scheduler::{Begun, Planner};
 use flotilla::balance::{Health, Node, Picture};
-use flotilla::meta::{Answer, Command, Due, Ending, Failed, Fleet, NodeRecord, Placement, Planned};
+use flotilla::meta::{
+    Answer, Command, Due, Ending, Failed, Fleet, NodeRecord, NodeState, Placement, Planned,
+};
 use flotilla::ranges::local::Local;
 use flotilla::ranges::merge::Merger;
+use flotilla::ranges::replicas::heir;
 use flotilla::ranges::replicate::{LATER, Replicator};
 use flotilla::ranges::steps::Places;
 use flotilla::view::View;
@@ -224,6 +227,32 @@ impl Steward {
         }
     }
 
+    /// Whoever waits for the state of a replica gets it. A node that is drained or leaves lets others lead.
+    fn show(&self, status: impl Fn(GroupId) -> Option<Status>) {
+        let Replicator {
+            node,
+            view,
+            local,
+            fleet,
+            ..
+        } = &*self.replicator;
+        for (group, reply) in local.asked.take() {
+            if let Some(status) = status(group) {
+                let _ = reply.send(status);
+            }
+        }
+        let fleet = fleet.borrow();
+        let records = fleet.news.iter().flat_map(|news| &news.nodes);
+        let joined = records.filter(|record| record.state == NodeState::Joined);
+        let joined: BTreeSet<NodeId> = joined.map(|record| record.member.node).collect();
+        let others = &joined & &local.live();
+        for group in view.led_here().into_iter().filter(|_| !joined.contains(node)) {
+            let heir = status(group).and_then(|status| heir(group, &status, &others));
+            let request = heir.map(|heir| (group, Request::Transfer(heir), oneshot::channel().0));
+            local.requests.borrow_mut().extend(request);
+        }
+    }
+
     /// An operator's order is weighed, and passed on. None: he cancels the oldest operation.
     pub(super) fn order(&mut self, order: Option<Order>) {
         let replicator = Rc::clone(&self.replicator);
@@ -326,12 +355,12 @@ impl World {
         steward.listen(&links, now, placement.dead_after);
         steward.tend();
         steward.plan(process.clock.stamp(now).0);
-        for (group, reply) in steward.replicator.local.asked.take() {
-            let status = process.seats[process.home(group)].worker.status(group);
-            if let Some(status) = status {
-                let _ = reply.send(status);
-            }
-        }
+        let steward = process
+            .router
+            .as_ref()
+            .and_then(|router| router.envoy.steward.as_ref());
+        let status = |group| process.seats[process.home(group)].worker.status(group);
+        steward.expect("just looked").show(status);
         self.router(node).envoy.wake();
         self.route(node);
     }

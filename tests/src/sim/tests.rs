@@ -114,6 +114,30 @@ fn every_fault_happens(disk: DiskKind) {
     }
 }
 
+#[test]
+fn replicas_move_and_nodes_die_and_leave_where_the_cluster_places_them_itself() {
+    let settings = Settings {
+        placed: Some(true),
+        ..Settings::default()
+    };
+    let mut sum = super::Totals::default();
+    for seed in 1..=12 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+    }
+    let counts = [
+        sum.moves,
+        sum.cancels,
+        sum.drains,
+        sum.labels,
+        sum.decommissions,
+        sum.deaths,
+    ];
+    assert!(!counts.contains(&0), "{sum}");
+    assert_eq!(run(1, &settings).hash, run(1, &settings).hash);
+}
+
 /// Runs seeds with a broken part until `checker` complains; other checkers may be faster in some runs.
 fn finds(bug: Bug, checker: &str, seeds_max: u64) {
     let settings = Settings {
