@@ -118,10 +118,9 @@ impl Begun {
 
     /// Nodes that were to leave and have no replica any more, and how that is known. One that is there has said so itself.
     fn gone(&mut self, picture: &Picture, now: Instant) -> Vec<(u64, String)> {
-        let is_empty = |id: &u64| !picture.ranges.values().any(|range| range.homes.contains(id));
         let nodes = picture.nodes.iter();
         let empty: BTreeMap<_, _> = nodes
-            .filter(|(id, node)| node.state == NodeState::Leaving && is_empty(id))
+            .filter(|(id, node)| node.state == NodeState::Leaving && is_empty(picture, **id))
             .collect();
         self.emptied.retain(|id, _| empty.contains_key(id));
         let gone = empty.into_iter().filter_map(|(id, node)| {
@@ -268,6 +267,13 @@ fn hopeless(picture: &Picture, operation: &Operation, wall: u64) -> Option<Strin
         }
         _ => None,
     }
+}
+
+/// The node has no replica, and none is on its way there.
+fn is_empty(picture: &Picture, node: u64) -> bool {
+    let mut planned = picture.running.iter().map(|operation| &operation.planned);
+    let is_awaited = planned.any(|planned| planned.kind.changes(planned.node).0 == Some(NodeId(node)));
+    !is_awaited && !picture.ranges.values().any(|range| range.homes.contains(&node))
 }
 
 #[cfg(test)]

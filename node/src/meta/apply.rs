@@ -95,11 +95,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 self.note(kind, false, inputs, reason);
                 Ok(Answer::Done)
             }
-            Command::Merged { group, into } => {
-                map::end(self.state, &mut self.ledger, group);
-                rows::put(self.state, rows::numbered(Table::Merged, group.0), &into.0);
-                Ok(Answer::Done)
-            }
+            Command::Merged { group, into } => self.merged(group, into),
         }
     }
 

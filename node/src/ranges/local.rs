@@ -1,5 +1,6 @@
 //! What `replicate.rs` needs of its own node: the replicas here, links, and time. The simulator plays them.
 
+use crate::apply::Loads;
 use crate::cluster::fitness::Fault;
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
@@ -24,6 +25,8 @@ pub trait Local {
     fn pause(&self) -> impl Future<Output = ()>;
     /// The state of the group's replica: None when there is none, or its worker is slow to tell.
     fn status(&self, group: GroupId) -> impl Future<Output = Option<Status>>;
+    /// How much its range holds; None: it is being counted.
+    fn bytes(&self, group: GroupId) -> Option<u64>;
     /// As `Raft::change_membership`.
     fn change(&self, group: GroupId, changes: Vec<MemberChange>)
     -> impl Future<Output = Result<(), Failure>>;
@@ -42,6 +45,7 @@ pub trait Local {
 /// A real one.
 pub(crate) struct Process {
     pub(crate) rafts: Rafts,
+    pub(crate) loads: Arc<Loads>,
     pub(crate) transport: Weak<Transport>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
     /// Hears who votes: every group is looked at when it gets its leader here, and after each change of its members.
@@ -62,6 +66,10 @@ impl Local for Process {
         let status = told(Some(self.rafts.of(group).metrics()), until).await?;
         self.notes.members(group, &status.membership);
         Some(status)
+    }
+
+    fn bytes(&self, group: GroupId) -> Option<u64> {
+        self.loads.rates().get(&group)?.bytes
     }
 
     async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {

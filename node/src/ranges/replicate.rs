@@ -6,7 +6,6 @@
 //! Missing replicas are added without a scheduler, so that a cluster grows whatever its versions are. Without a quorum of the meta group
 //! nothing begins.
 
-use crate::apply::Loads;
 use crate::merge::MERGED_BYTES_MAX;
 use crate::meta::{
     Due, Ending, Failed, Fleet, MetaClient, NodeState, Operation, OperationKind, OperationState, Placement,
@@ -17,7 +16,7 @@ use crate::ranges::merge::{Merger, Stopped};
 use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete, fence};
 use crate::view::View;
 use multiraft::host::Failure;
-use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Status};
+use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Sending, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -57,8 +56,6 @@ pub struct Replicator<L> {
     pub due: Arc<Due>,
     /// Merges them.
     pub merger: Merger,
-    /// How large ranges are.
-    pub loads: Arc<Loads>,
     /// Operations that this node began or ended since the meta group was heard last.
     pub recent: Mutex<Recent>,
 }
@@ -68,6 +65,8 @@ pub struct Replicator<L> {
 pub struct Recent {
     begun: BTreeMap<GroupId, Operation>,
     ended: BTreeSet<u64>,
+    /// Since when there is no link to a member's node.
+    missed: BTreeMap<NodeId, Instant>,
 }
 
 /// What is being done for one range.
@@ -168,7 +167,8 @@ impl<L: Local> Replicator<L> {
     /// News of the meta group: ranges led here for which there is something to do are looked at.
     pub fn hear(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
-        let mut recent = self.recent();
+        let (live, mut recent) = (self.local.live(), self.recent());
+        recent.missed.retain(|node, _| !live.contains(node));
         recent.ended.retain(|id| running.contains(id));
         recent
             .begun
@@ -205,9 +205,10 @@ impl<L: Local> Replicator<L> {
         while self.view.leads(group).is_some() {
             // Before the members: a change that comes between the two must not look like somebody else's.
             let generation = self.view.of(group).map_or(0, |range| range.generation);
-            let Some(status) = self.local.status(group).await else {
+            let Some(mut status) = self.local.status(group).await else {
                 return false;
             };
+            self.heed_links(&mut status);
             let operation = self.operation(group);
             if let Some(settled) = self.merge(group, operation.as_ref()).await {
                 return settled;
@@ -252,13 +253,26 @@ impl<L: Local> Replicator<L> {
         complete(group, status, &nodes)
     }
 
+    /// A member without a link does not follow, and is silent for as long. Its leader may not know: one that has nothing to send takes it
+    /// for caught up, and one that rests counts no time.
+    fn heed_links(&self, status: &mut Status) {
+        let (live, now) = (self.local.live(), self.local.now());
+        for peer in &mut status.peers {
+            let home = status.membership.nodes.get(&peer.id);
+            if let Some(home) = home.filter(|home| !live.contains(home)) {
+                let since = *self.recent().missed.entry(*home).or_insert(now);
+                (peer.sending, peer.silent) = (Sending::Probe, peer.silent.max(now - since));
+            }
+        }
+    }
+
     /// A range that is to merge, or was frozen for that, is looked after before its members are. None: it is neither.
     async fn merge(&self, group: GroupId, operation: Option<&Operation>) -> Option<bool> {
         let (merger, frozen) = (&self.merger, self.view.frozen(group));
         let kind = operation.map(|operation| operation.planned.kind);
         let done = match (operation, kind, frozen) {
             (Some(operation), Some(OperationKind::MergeRange { into }), _) => {
-                let bytes = self.loads.rates().get(&group).and_then(|load| load.bytes);
+                let bytes = self.local.bytes(group);
                 let generation = self.view.of(group)?.generation;
                 let done = match bytes {
                     Some(bytes) if bytes > MERGED_BYTES_MAX && frozen.is_none() => {

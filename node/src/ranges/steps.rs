@@ -85,16 +85,14 @@ impl<'a> Group<'a> {
         peer.is_some_and(|peer| peer.silent > PATIENCE)
     }
 
-    /// A learner that will not catch up.
-    fn hopeless(&self, nodes: &Nodes) -> Option<ReplicaId> {
-        let is_full = |id: &ReplicaId| {
-            self.membership
-                .nodes
-                .get(id)
-                .is_some_and(|home| nodes.full.contains(home))
-        };
-        let mut learners = self.membership.learners.iter().copied();
-        learners.find(|id| self.is_lost(*id) || (is_full(id) && !self.follows(*id)))
+    /// It will not catch up.
+    fn is_hopeless(&self, id: ReplicaId, nodes: &Nodes) -> bool {
+        let is_full = self
+            .membership
+            .nodes
+            .get(&id)
+            .is_some_and(|home| nodes.full.contains(home));
+        self.is_lost(id) || (is_full && !self.follows(id))
     }
 
     /// Who leads when this replica does not any more: the one that is nearest to the end of the log.
@@ -200,7 +198,7 @@ fn remove(group: &Group<'_>, old: ReplicaId, nodes: &Nodes) -> Step {
     {
         Some(learner) => replace(group, Some(*learner), old),
         None if group.is_lost(old) => replace(group, None, old),
-        None => match group.hopeless(nodes) {
+        None => match learners.iter().copied().find(|id| group.is_hopeless(*id, nodes)) {
             Some(learner) => Step::Change(vec![MemberChange::Remove(learner)]),
             None => Step::Wait,
         },
@@ -212,6 +210,17 @@ fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> St
     let learner = newcomer.filter(|id| !group.votes(*id));
     if !group.votes(old) {
         return Step::Change(vec![MemberChange::Remove(old)]);
+    }
+    let staying = group
+        .membership
+        .voters
+        .iter()
+        .filter(|id| **id != old)
+        .chain(&learner);
+    let lost = staying.clone().filter(|id| group.is_lost(**id)).count();
+    if lost > 0 && lost * 2 >= staying.count() {
+        let why = "others were not heard for too long, and without this replica there would be no majority";
+        return Step::End(Ending::Failed, why.to_owned());
     }
     if old == group.status.id {
         return match (group.heir(), learner) {
@@ -236,30 +245,28 @@ pub(super) fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         return Step::Wait;
     }
     let homes: BTreeSet<NodeId> = membership.nodes.values().copied().collect();
-    if let Some(lost) = group.hopeless(nodes) {
-        return match add(&homes, nodes) {
-            Step::Add(..) => Step::Change(vec![MemberChange::Remove(lost)]),
-            _ => Step::Nobody,
-        };
-    }
+    let learners = membership.learners.iter().copied();
+    let (lost, others): (Vec<ReplicaId>, Vec<ReplicaId>) =
+        learners.partition(|id| group.is_hopeless(*id, nodes));
     let wanted = wanted(id, nodes.places.len(), nodes.wanted);
-    if !membership.learners.iter().all(|id| group.follows(*id)) {
-        return Step::Wait;
-    }
-    let otherwise = match homes.len() < wanted {
+    let otherwise = match homes.len() < wanted || !lost.is_empty() {
         true => add(&homes, nodes),
         false => Step::Nothing,
     };
-    let voters = odd(homes.len().min(wanted));
-    let learners = membership.learners.iter().copied();
-    let promoted: Vec<MemberChange> = learners
-        .take(voters.saturating_sub(membership.voters.len()))
-        .map(MemberChange::Promote)
-        .collect();
-    // Those that are there do not wait for nodes that may never come back.
-    match otherwise {
-        Step::Nothing | Step::Nobody if !promoted.is_empty() => Step::Change(promoted),
-        otherwise => otherwise,
+    match (&otherwise, lost.first()) {
+        (Step::Add(..), Some(lost)) => return Step::Change(vec![MemberChange::Remove(*lost)]),
+        _ if !others.iter().all(|id| group.follows(*id)) => return Step::Wait,
+        (Step::Add(..), None) => return otherwise,
+        _ => {} // those that are there vote, also if one is missing
+    }
+    let voters = odd((homes.len() - lost.len()).min(wanted));
+    let promoted = others
+        .into_iter()
+        .take(voters.saturating_sub(membership.voters.len()));
+    let promoted: Vec<MemberChange> = promoted.map(MemberChange::Promote).collect();
+    match promoted.is_empty() {
+        true => otherwise,
+        false => Step::Change(promoted),
     }
 }
 
@@ -401,6 +408,18 @@ mod tests {
     }
 
     #[test]
+    fn learners_vote_though_no_node_is_there_for_the_last_replica() {
+        let mut nodes = nodes(&[None; 5]);
+        nodes.replicas.remove(&NodeId(5));
+        let step = |status: &Status| complete(GroupId::META, status, &nodes);
+        assert_eq!(step(&group(&[1], &[2, 3, 4])), promoted(&[2, 3]));
+        assert_eq!(step(&group(&[1, 2, 3], &[4])), Step::Nobody);
+        let mut status = group(&[1], &[2, 3, 4, 5]);
+        status.peers[3].silent = PATIENCE * 2;
+        assert_eq!(step(&status), promoted(&[2, 3]));
+    }
+
+    #[test]
     fn a_learner_catches_up_first_and_is_given_up_when_it_is_lost_and_another_node_is_there() {
         let mut status = group(&[1], &[2]);
         status.peers[0].sending = Sending::Snapshot;
@@ -536,6 +555,20 @@ mod tests {
         assert_eq!(
             (&story[..], after.membership.voters.len()),
             (&["Failed".to_owned()][..], 1)
+        );
+    }
+
+    #[test]
+    fn a_live_voter_stays_where_the_others_are_no_majority_any_more() {
+        let mut status = group(&[1, 2, 3], &[]);
+        status.peers[1].silent = PATIENCE * 2;
+        assert_eq!(
+            played(OperationKind::RemoveReplica, 2, status.clone()).0,
+            ["Failed"]
+        );
+        assert_eq!(
+            played(OperationKind::RemoveReplica, 3, status).0,
+            ["[Remove(ReplicaId(3))]", "Done"]
         );
     }
 

@@ -114,6 +114,30 @@ fn every_fault_happens(disk: DiskKind) {
     }
 }
 
+#[test]
+fn replicas_move_and_nodes_die_and_leave_where_the_cluster_places_them_itself() {
+    let settings = Settings {
+        placed: Some(true),
+        ..Settings::default()
+    };
+    let mut sum = super::Totals::default();
+    for seed in 1..=12 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+    }
+    let counts = [
+        sum.moves,
+        sum.cancels,
+        sum.drains,
+        sum.labels,
+        sum.decommissions,
+        sum.deaths,
+    ];
+    assert!(!counts.contains(&0), "{sum}");
+    assert_eq!(run(1, &settings).hash, run(1, &settings).hash);
+}
+
 /// Runs seeds with a broken part until `checker` complains; other checkers may be faster in some runs.
 fn finds(bug: Bug, checker: &str, seeds_max: u64) {
     let settings = Settings {
@@ -181,6 +205,10 @@ finds! {
     a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
     a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
     an_id_that_is_granted_twice_is_seen: MetaForgetsGrants, "ids are used once", 40;
+    an_operation_that_its_leader_drops_never_ends: LeaderDropsOperations, "every operation ends", 10;
+    a_replica_that_stays_on_a_dead_node_breaks_the_rules: NobodyCountsAsDead, "is dead or leaves", 40;
+    replicas_that_stay_in_one_zone_break_the_rules: SchedulerIgnoresLabels, "is farther from the others", 40;
+    a_live_voter_that_goes_for_a_dead_one_is_seen: LiveVoterGoesForDead, "no live voter goes for a dead one", 20;
     a_link_that_denies_what_it_sent_is_found: LinkDeniesSending, "a write takes effect once", 40;
     an_old_disk_that_is_taken_for_the_right_one_loses_writes: GateTakesOldDisks, "I5 commit needs a durable majority", 60;
     a_forged_vote_breaks_election_safety: NetworkForgesVotes, "election safety", 100;

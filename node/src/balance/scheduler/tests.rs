@@ -67,3 +67,13 @@ fn a_node_that_is_there_has_left_when_it_says_that_it_is_empty() {
     picture.held.insert(4, 0);
     assert_eq!(Begun::default().gone(&picture, now).len(), 1);
 }
+
+#[test]
+fn a_node_has_not_left_while_a_replica_is_on_its_way_there() {
+    let (mut picture, from) = (four(1), NodeId(3));
+    assert!(is_empty(&picture, 4) && !is_empty(&picture, 3));
+    picture
+        .running
+        .push(running(OperationKind::MoveReplica { from }, 2, 4));
+    assert!(!is_empty(&picture, 4));
+}
