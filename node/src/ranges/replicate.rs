@@ -6,78 +6,111 @@
 //! Missing replicas are added without a scheduler, so that a cluster grows whatever its versions are. Without a quorum of the meta group
 //! nothing begins.
 
-use crate::apply::Loads;
-use crate::cluster::gossip;
-use crate::cluster::live_peers;
 use crate::merge::MERGED_BYTES_MAX;
 use crate::meta::{
     Due, Ending, Failed, Fleet, MetaClient, NodeState, Operation, OperationKind, OperationState, Placement,
     Planned, Refused,
 };
+use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::{Merger, Stopped};
-use crate::ranges::replicas::{STATUS_TIMEOUT, told};
-use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete};
+use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete, fence};
 use crate::view::View;
-use multiraft::host::{Failure, Raft, Rafts};
-use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Status};
+use multiraft::host::Failure;
+use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Sending, Status};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use transport_quic::Transport;
 
 /// Ranges whose replicas this node changes at a time.
 const AT_ONCE: usize = 32;
-/// How often to look whether the next step can be taken.
-const LOOK: Duration = Duration::from_millis(100);
 /// After what time to come back to ranges that nobody could be found for.
-const LATER: Duration = Duration::from_secs(5);
+pub const LATER: Duration = Duration::from_secs(5);
 /// Learners vote after this time even if their nodes do not reach each other: one voter is worse.
 const LINK_PATIENCE: Duration = Duration::from_secs(10);
 /// How often another node is asked to lead before the operation fails.
 const HAND_OVERS_MAX: u32 = 3;
+/// From one time to the next: a hand-over may take an election timeout, and writes wait meanwhile.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
+/// An operation that is not done after so long is given up. Many snapshots may be sent before its own.
+const OPERATION_MAX: Duration = Duration::from_secs(3600);
 /// How often the meta group hears that something goes on.
 const NEWS: Duration = Duration::from_secs(60);
 
 /// Looks after the replicas of the ranges that this node leads.
-pub(crate) struct Replicator {
-    pub(crate) node: NodeId,
-    pub(crate) client: MetaClient,
-    pub(crate) view: View,
-    pub(crate) rafts: Rafts,
-    pub(crate) transport: Weak<Transport>,
-    pub(crate) fleet: watch::Receiver<Fleet>,
+pub struct Replicator<L> {
+    /// This node.
+    pub node: NodeId,
+    /// The way to the meta group.
+    pub client: MetaClient,
+    /// What it leads.
+    pub view: View,
+    /// Its replicas, links and clock.
+    pub local: L,
+    /// The nodes as the meta group told last.
+    pub fleet: watch::Receiver<Fleet>,
     /// What the meta group wants moved, as it was told last; None: it was not heard yet.
-    pub(crate) placement: watch::Receiver<Option<Placement>>,
+    pub placement: watch::Receiver<Option<Placement>>,
     /// Ranges to look at: their leader or their replicas have changed.
-    pub(crate) due: Arc<Due>,
-    pub(crate) merger: Merger,
-    /// How large ranges are.
-    pub(crate) loads: Arc<Loads>,
+    pub due: Arc<Due>,
+    /// Merges them.
+    pub merger: Merger,
     /// Operations that this node began or ended since the meta group was heard last.
-    pub(crate) recent: Mutex<Recent>,
+    pub recent: Mutex<Recent>,
 }
 
 /// What the meta group's last news do not have yet.
 #[derive(Default)]
-pub(crate) struct Recent {
+pub struct Recent {
     begun: BTreeMap<GroupId, Operation>,
     ended: BTreeSet<u64>,
+    /// Since when there is no link to a member's node.
+    missed: BTreeMap<NodeId, Instant>,
 }
 
 /// What is being done for one range.
 #[derive(Default)]
 struct Task {
+    /// The operation, if there is one.
+    operation: Option<u64>,
+    /// When it was taken up here.
+    since: Option<Instant>,
     /// Since then learners could vote, but for links between the nodes.
     caught_up: Option<Instant>,
     /// When the meta group was told of it last.
     told: Option<Instant>,
     /// So often another node was asked to lead.
     hand_overs: u32,
+    /// When that was last.
+    asked: Option<Instant>,
 }
 
-impl Replicator {
+impl Task {
+    /// This is being done now. False: for too long. Without an operation the range only makes room for others, and is looked at again.
+    fn goes_on(&mut self, operation: Option<u64>, now: Instant) -> bool {
+        if self.operation != operation {
+            *self = Task {
+                operation,
+                ..Task::default()
+            };
+        }
+        now - *self.since.get_or_insert(now) < operation.map_or(NEWS, |_| OPERATION_MAX)
+    }
+
+    /// Whether another node is asked to lead now.
+    fn may_ask(&self, now: Instant) -> Result<bool, String> {
+        match self.asked {
+            Some(asked) if now - asked < HAND_OVER_PAUSE => Ok(false),
+            _ if self.hand_overs == HAND_OVERS_MAX => {
+                Err("the replica that was to lead did not take over".to_owned())
+            }
+            _ => Ok(true),
+        }
+    }
+}
+
+impl Replicator<Process> {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut fleet, mut placement) = (self.fleet.clone(), self.placement.clone());
@@ -115,9 +148,11 @@ impl Replicator {
             }
         }
     }
+}
 
+impl<L: Local> Replicator<L> {
     /// Other nodes that may have replicas, or other rules, may mean other replicas for every range.
-    fn look_at_all_if_new(&self, known: &mut Option<(Places, usize)>) {
+    pub fn look_at_all_if_new(&self, known: &mut Option<(Places, usize)>) {
         let Nodes { places, wanted, .. } = self.nodes();
         let now = Some((places, wanted));
         if *known != now {
@@ -130,9 +165,10 @@ impl Replicator {
     }
 
     /// News of the meta group: ranges led here for which there is something to do are looked at.
-    fn hear(&self, placement: &Placement) {
+    pub fn hear(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
-        let mut recent = self.recent();
+        let (live, mut recent) = (self.local.live(), self.recent());
+        recent.missed.retain(|node, _| !live.contains(node));
         recent.ended.retain(|id| running.contains(id));
         recent
             .begun
@@ -149,7 +185,7 @@ impl Replicator {
     }
 
     /// The operation that is under way in the group.
-    fn operation(&self, group: GroupId) -> Option<Operation> {
+    pub fn operation(&self, group: GroupId) -> Option<Operation> {
         let recent = self.recent();
         let is_running = |operation: &&Operation| {
             operation.planned.group == group && !recent.ended.contains(&operation.id)
@@ -161,41 +197,73 @@ impl Replicator {
     }
 
     /// Takes every step that can be taken now; false: something is left to do.
-    async fn tend(&self, group: GroupId) -> bool {
+    pub async fn tend(&self, group: GroupId) -> bool {
         if self.placement.borrow().is_none() {
             return false; // how many replicas there should be is not known yet
         }
-        let raft = self.rafts.of(group);
         let mut task = Task::default();
         while self.view.leads(group).is_some() {
-            let until = Instant::now() + STATUS_TIMEOUT;
-            let Some(status) = told(Some(raft.metrics()), until).await else {
+            // Before the members: a change that comes between the two must not look like somebody else's.
+            let generation = self.view.of(group).map_or(0, |range| range.generation);
+            let Some(mut status) = self.local.status(group).await else {
                 return false;
             };
-            let (nodes, operation) = (self.nodes(), self.operation(group));
+            self.heed_links(&mut status);
+            let operation = self.operation(group);
             if let Some(settled) = self.merge(group, operation.as_ref()).await {
                 return settled;
             }
-            let step = match &operation {
-                Some(operation) => carry_out(&operation.planned, &status, &nodes),
-                None => complete(group, &status, &nodes),
-            };
+            let step = self.step(group, generation, &status, operation.as_ref());
             if step == Step::Nothing || step == Step::Nobody {
                 return step == Step::Nothing;
             }
-            if let Err(why) = self
-                .take(&raft, &status, &mut task, operation.as_ref(), step)
-                .await
+            let taken = match task.goes_on(operation.as_ref().map(|operation| operation.id), self.local.now())
             {
+                true => {
+                    self.take(group, &status, &mut task, operation.as_ref(), step)
+                        .await
+                }
+                false => Err("it took too long: a replica does not catch up".to_owned()),
+            };
+            if let Err(why) = taken {
                 tracing::debug!(%group, %why, "its replicas are changed later");
                 if let Some(operation) = operation {
                     self.end(&operation, Ending::Failed, &why).await;
                 }
                 return false;
             }
-            tokio::time::sleep(LOOK).await; // pace: between two looks
+            self.local.pause().await;
         }
         true // the range has another leader, which goes on
+    }
+
+    fn step(&self, group: GroupId, generation: u64, status: &Status, operation: Option<&Operation>) -> Step {
+        let mut nodes = self.nodes();
+        if let Some(Operation { planned, .. }) = operation {
+            return fence(planned, generation, status).unwrap_or_else(|| carry_out(planned, status, &nodes));
+        }
+        // Replicas are counted only to choose a node: that walks over all ranges, and after a start all ranges come here.
+        if let Step::Add(..) = complete(group, status, &nodes) {
+            for range in self.view.routes().descriptors() {
+                for home in range.replicas.values() {
+                    nodes.replicas.entry(*home).and_modify(|count| *count += 1);
+                }
+            }
+        }
+        complete(group, status, &nodes)
+    }
+
+    /// A member without a link does not follow, and is silent for as long. Its leader may not know: one that has nothing to send takes it
+    /// for caught up, and one that rests counts no time.
+    fn heed_links(&self, status: &mut Status) {
+        let (live, now) = (self.local.live(), self.local.now());
+        for peer in &mut status.peers {
+            let home = status.membership.nodes.get(&peer.id);
+            if let Some(home) = home.filter(|home| !live.contains(home)) {
+                let since = *self.recent().missed.entry(*home).or_insert(now);
+                (peer.sending, peer.silent) = (Sending::Probe, peer.silent.max(now - since));
+            }
+        }
     }
 
     /// A range that is to merge, or was frozen for that, is looked after before its members are. None: it is neither.
@@ -204,7 +272,7 @@ impl Replicator {
         let kind = operation.map(|operation| operation.planned.kind);
         let done = match (operation, kind, frozen) {
             (Some(operation), Some(OperationKind::MergeRange { into }), _) => {
-                let bytes = self.loads.rates().get(&group).and_then(|load| load.bytes);
+                let bytes = self.local.bytes(group);
                 let generation = self.view.of(group)?.generation;
                 let done = match bytes {
                     None if frozen.is_none() => return Some(false), // it is being counted, as after a split
@@ -239,7 +307,7 @@ impl Replicator {
 
     async fn take(
         &self,
-        raft: &Raft,
+        group: GroupId,
         status: &Status,
         task: &mut Task,
         operation: Option<&Operation>,
@@ -259,20 +327,22 @@ impl Replicator {
                 return Ok(());
             }
             Step::HandOver(heir) => {
-                // Writes wait while somebody is asked.
-                if task.hand_overs == HAND_OVERS_MAX {
-                    return Err("the replica that was to lead did not take over".to_owned());
+                let now = self.local.now();
+                if task.may_ask(now)? && self.local.transfer(group, heir).await.is_ok() {
+                    (task.hand_overs, task.asked) = (task.hand_overs + 1, Some(now));
                 }
-                task.hand_overs += u32::from(raft.transfer_leadership(heir).await.is_ok());
                 return Ok(());
             }
             Step::Add(node, reason) => {
                 if operation.is_none() {
-                    return self.begin(raft.group(), status, node, reason).await;
+                    return self.begin(group, status, node, reason).await;
                 }
                 // Fresh from the meta group: above every id that the range ever had, whoever led it.
-                let fresh = self.client.grant(self.node, 1).await;
-                let fresh = fresh.map_err(|why| why.to_string())?;
+                let fresh = match self.client.grant(self.node, 1).await {
+                    Ok(fresh) => fresh,
+                    Err(Failed::Unavailable(_) | Failed::Unknown) => return Ok(()), // it elects a leader
+                    Err(why) => return Err(why.to_string()),
+                };
                 vec![MemberChange::Add(ReplicaId(fresh.start), node)]
             }
             Step::Change(changes) => changes,
@@ -283,7 +353,7 @@ impl Replicator {
         if promotes && !self.are_linked(status, task).await {
             return Ok(());
         }
-        match raft.change_membership(changes).await {
+        match self.local.change(group, changes).await {
             Ok(()) => {}
             Err(why) if passes(why) => return Ok(()),
             Err(why) => return Err(why.to_string()),
@@ -295,9 +365,10 @@ impl Replicator {
 
     /// Only for those who watch, and so that nobody takes the operation for stuck.
     async fn tell(&self, task: &mut Task, operation: Option<&Operation>, step: &str) {
-        let is_due = task.told.is_none_or(|told| told.elapsed() > NEWS);
+        let now = self.local.now();
+        let is_due = task.told.is_none_or(|told| now - told > NEWS);
         if let Some(operation) = operation.filter(|_| is_due) {
-            task.told = Some(Instant::now());
+            task.told = Some(now);
             let _ = self.client.progress(operation.id, step.to_owned()).await;
         }
     }
@@ -305,16 +376,13 @@ impl Replicator {
     /// Whether the members' nodes reach each other, or had time enough to. Voters that do not could elect nobody without this
     /// node, and a node that has just joined is not known to all at once.
     async fn are_linked(&self, status: &Status, task: &mut Task) -> bool {
-        let Some(transport) = self.transport.upgrade() else {
-            return false;
-        };
-        let live = live_peers(&transport);
+        let live = self.local.live();
         let members = status.membership.nodes.values();
         let others: BTreeSet<NodeId> = members.filter(|node| live.contains(node)).copied().collect();
         for node in &others {
-            let told = gossip::ask(&transport, *node, u64::MAX).await;
-            if !told.is_some_and(|told| told.reaches(others.iter().filter(|other| *other != node))) {
-                return task.caught_up.get_or_insert_with(Instant::now).elapsed() > LINK_PATIENCE;
+            if !self.local.reaches(*node, &others).await {
+                let now = self.local.now();
+                return now - *task.caught_up.get_or_insert(now) > LINK_PATIENCE;
             }
         }
         true
@@ -340,7 +408,8 @@ impl Replicator {
             reason,
         };
         match self.client.begin(planned.clone()).await {
-            Err(Failed::Refused(Refused::Busy { .. } | Refused::Stale { .. })) => Ok(()),
+            Err(Failed::Refused(Refused::Busy { id })) => self.adopt(id).await,
+            Err(Failed::Refused(Refused::Stale { .. })) => Ok(()),
             Err(why) => Err(why.to_string()),
             Ok(id) => {
                 let operation = Operation {
@@ -357,6 +426,18 @@ impl Replicator {
         }
     }
 
+    /// Takes up what an earlier leader of the range began. A meta group that is led by an older version does not tell of it unasked.
+    async fn adopt(&self, id: u64) -> Result<(), String> {
+        let operations = self.client.operations().await.map_err(|why| why.to_string())?;
+        let found = operations.into_iter().find(|operation| operation.id == id);
+        if let Some(operation) = found.filter(|operation| operation.state == OperationState::Running)
+            && operation.planned.kind == OperationKind::AddReplica
+        {
+            self.recent().begun.insert(operation.planned.group, operation);
+        }
+        Ok(())
+    }
+
     async fn end(&self, operation: &Operation, ending: Ending, why: &str) {
         match self.client.end(operation.id, ending, why.to_owned()).await {
             Ok(()) | Err(Failed::Refused(_)) => {
@@ -368,6 +449,7 @@ impl Replicator {
         }
     }
 
+    /// Their replicas are not counted yet.
     fn nodes(&self) -> Nodes {
         let (fleet, placement) = (self.fleet.borrow(), self.placement.borrow());
         let settings = placement.as_ref().map(|placement| placement.settings.clone());
@@ -378,29 +460,22 @@ impl Replicator {
             let mut required = settings.require.iter();
             required.all(|(name, value)| labels.get(name) == Some(value))
         };
-        let mut live = self
-            .transport
-            .upgrade()
-            .map(|transport| live_peers(&transport))
-            .unwrap_or_default();
+        let mut live = self.local.live();
         live.insert(self.node);
+        let full = self.local.full();
         let (mut places, mut replicas) = (BTreeMap::new(), BTreeMap::new());
         for node in serving.filter(|node| fits(&node.member.labels)) {
             let (id, labels) = (node.member.node, &node.member.labels);
             let values = settings.spread.iter().map(|label| labels.get(label).cloned());
             places.insert(id, values.collect());
-            if live.contains(&id) && node.state == NodeState::Joined {
+            if live.contains(&id) && !full.contains(&id) && node.state == NodeState::Joined {
                 replicas.insert(id, 0);
-            }
-        }
-        for range in self.view.routes().descriptors() {
-            for home in range.replicas.values() {
-                replicas.entry(*home).and_modify(|count| *count += 1);
             }
         }
         Nodes {
             places,
             replicas,
+            full,
             wanted: usize::from(settings.replicas),
         }
     }
@@ -415,7 +490,26 @@ fn passes(why: Failure) -> bool {
             | Failure::Refused(
                 Refusal::NotLeader(_)
                     | Refusal::Stopping
+                    | Refusal::Overloaded
                     | Refusal::Change(Behind(_) | InFlight | QuorumInactive | TermNotCommitted)
             )
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
+        let (mut task, start) = (Task::default(), Instant::now());
+        assert!(task.goes_on(Some(1), start));
+        (task.hand_overs, task.asked) = (HAND_OVERS_MAX, Some(start));
+        assert_eq!(task.may_ask(start + Duration::from_millis(300)), Ok(false));
+        assert!(task.may_ask(start + HAND_OVER_PAUSE).is_err());
+        assert!(!task.goes_on(Some(1), start + OPERATION_MAX));
+        assert!(task.goes_on(Some(2), start + OPERATION_MAX));
+        assert_eq!(task.may_ask(start + OPERATION_MAX), Ok(true));
+        assert!(passes(Failure::Refused(Refusal::Overloaded)));
+    }
 }

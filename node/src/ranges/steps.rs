@@ -10,6 +10,7 @@
 use crate::balance::wanted;
 use crate::meta::{Ending, OperationKind, Planned};
 use multiraft::{GroupId, Index, MemberChange, Membership, NodeId, ReplicaId, Sending, Status};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(super) struct Nodes {
     pub(super) places: Places,
     /// Replicas of all ranges; only of nodes that can be reached, and take more.
     pub(super) replicas: BTreeMap<NodeId, usize>,
+    /// Their disks are nearly full: they take no snapshot.
+    pub(super) full: BTreeSet<NodeId>,
     /// Replicas that a range has, where there are as many nodes.
     pub(super) wanted: usize,
 }
@@ -82,6 +85,16 @@ impl<'a> Group<'a> {
         peer.is_some_and(|peer| peer.silent > PATIENCE)
     }
 
+    /// It will not catch up.
+    fn is_hopeless(&self, id: ReplicaId, nodes: &Nodes) -> bool {
+        let is_full = self
+            .membership
+            .nodes
+            .get(&id)
+            .is_some_and(|home| nodes.full.contains(home));
+        self.is_lost(id) || (is_full && !self.follows(id))
+    }
+
     /// Who leads when this replica does not any more: the one that is nearest to the end of the log.
     fn heir(&self) -> Option<ReplicaId> {
         let voters = self
@@ -90,6 +103,27 @@ impl<'a> Group<'a> {
             .iter()
             .filter(|peer| self.votes(peer.id) && self.follows(peer.id));
         voters.max_by_key(|peer| peer.matched).map(|peer| peer.id)
+    }
+}
+
+/// What keeps an operation from its first step in a range that has this generation as applied. It was planned from a map that may have been
+/// late: a replica that was one too many there may be needed. Later steps follow from the first, which changed the generation itself.
+pub(super) fn fence(planned: &Planned, generation: u64, status: &Status) -> Option<Step> {
+    let group = Group::of(status);
+    let is_member = group.on(planned.node).is_some();
+    let is_first = match planned.kind {
+        OperationKind::RemoveReplica => is_member && !group.membership.is_joint(),
+        OperationKind::AddReplica | OperationKind::MoveReplica { .. } => !is_member,
+        _ => false,
+    };
+    let then = planned.generation;
+    match generation.cmp(&then) {
+        Ordering::Less if is_first => Some(Step::Wait),
+        Ordering::Greater if is_first => {
+            let why = format!("it was planned for generation {then}, and the range has {generation} by now");
+            Some(Step::End(Ending::Failed, why))
+        }
+        _ => None,
     }
 }
 
@@ -121,7 +155,7 @@ pub(super) fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> St
         },
         OperationKind::RemoveReplica => match newcomer {
             None => done("it is no member any more"),
-            Some(old) => replace(&group, None, old),
+            Some(old) => remove(&group, old, nodes),
         },
         OperationKind::TransferLeader => match newcomer {
             Some(id) if id == status.id => done("it leads"),
@@ -152,11 +186,41 @@ fn arrive(group: &Group<'_>, planned: &Planned, newcomer: Option<ReplicaId>) -> 
     }
 }
 
+/// A replica ends. Where the voters are an odd number, a learner takes its place: without one they would bear a failure less.
+fn remove(group: &Group<'_>, old: ReplicaId, nodes: &Nodes) -> Step {
+    let Membership { voters, learners, .. } = group.membership;
+    if !group.votes(old) || learners.is_empty() || voters.len().is_multiple_of(2) {
+        return replace(group, None, old);
+    }
+    match learners
+        .iter()
+        .find(|id| group.follows(**id) && !group.is_lost(**id))
+    {
+        Some(learner) => replace(group, Some(*learner), old),
+        None if group.is_lost(old) => replace(group, None, old),
+        None => match learners.iter().copied().find(|id| group.is_hopeless(*id, nodes)) {
+            Some(learner) => Step::Change(vec![MemberChange::Remove(learner)]),
+            None => Step::Wait,
+        },
+    }
+}
+
 /// The old replica ends, and the newcomer, if there is one, votes in its place.
 fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> Step {
     let learner = newcomer.filter(|id| !group.votes(*id));
     if !group.votes(old) {
         return Step::Change(vec![MemberChange::Remove(old)]);
+    }
+    let staying = group
+        .membership
+        .voters
+        .iter()
+        .filter(|id| **id != old)
+        .chain(&learner);
+    let lost = staying.clone().filter(|id| group.is_lost(**id)).count();
+    if lost > 0 && lost * 2 >= staying.count() {
+        let why = "others were not heard for too long, and without this replica there would be no majority";
+        return Step::End(Ending::Failed, why.to_owned());
     }
     if old == group.status.id {
         return match (group.heir(), learner) {
@@ -181,28 +245,28 @@ pub(super) fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         return Step::Wait;
     }
     let homes: BTreeSet<NodeId> = membership.nodes.values().copied().collect();
-    if let Some(lost) = membership.learners.iter().find(|id| group.is_lost(**id)) {
-        return match add(&homes, nodes) {
-            Step::Add(..) => Step::Change(vec![MemberChange::Remove(*lost)]),
-            _ => Step::Nobody,
-        };
-    }
+    let learners = membership.learners.iter().copied();
+    let (lost, others): (Vec<ReplicaId>, Vec<ReplicaId>) =
+        learners.partition(|id| group.is_hopeless(*id, nodes));
     let wanted = wanted(id, nodes.places.len(), nodes.wanted);
-    if !membership.learners.iter().all(|id| group.follows(*id)) {
-        Step::Wait
-    } else if homes.len() < wanted {
-        add(&homes, nodes)
-    } else {
-        let voters = odd(homes.len().min(wanted));
-        let learners = membership.learners.iter().copied();
-        let promoted: Vec<MemberChange> = learners
-            .take(voters.saturating_sub(membership.voters.len()))
-            .map(MemberChange::Promote)
-            .collect();
-        match promoted.is_empty() {
-            true => Step::Nothing,
-            false => Step::Change(promoted),
-        }
+    let otherwise = match homes.len() < wanted || !lost.is_empty() {
+        true => add(&homes, nodes),
+        false => Step::Nothing,
+    };
+    match (&otherwise, lost.first()) {
+        (Step::Add(..), Some(lost)) => return Step::Change(vec![MemberChange::Remove(*lost)]),
+        _ if !others.iter().all(|id| group.follows(*id)) => return Step::Wait,
+        (Step::Add(..), None) => return otherwise,
+        _ => {} // those that are there vote, also if one is missing
+    }
+    let voters = odd((homes.len() - lost.len()).min(wanted));
+    let promoted = others
+        .into_iter()
+        .take(voters.saturating_sub(membership.voters.len()));
+    let promoted: Vec<MemberChange> = promoted.map(MemberChange::Promote).collect();
+    match promoted.is_empty() {
+        true => otherwise,
+        false => Step::Change(promoted),
     }
 }
 
@@ -249,6 +313,7 @@ mod tests {
         Nodes {
             places,
             replicas,
+            full: BTreeSet::new(),
             wanted: 3,
         }
     }
@@ -340,6 +405,18 @@ mod tests {
             promoted(&[4, 5]),
             "where ranges are to have more replicas than there are nodes"
         );
+    }
+
+    #[test]
+    fn learners_vote_though_no_node_is_there_for_the_last_replica() {
+        let mut nodes = nodes(&[None; 5]);
+        nodes.replicas.remove(&NodeId(5));
+        let step = |status: &Status| complete(GroupId::META, status, &nodes);
+        assert_eq!(step(&group(&[1], &[2, 3, 4])), promoted(&[2, 3]));
+        assert_eq!(step(&group(&[1, 2, 3], &[4])), Step::Nobody);
+        let mut status = group(&[1], &[2, 3, 4, 5]);
+        status.peers[3].silent = PATIENCE * 2;
+        assert_eq!(step(&status), promoted(&[2, 3]));
     }
 
     #[test]
@@ -482,6 +559,20 @@ mod tests {
     }
 
     #[test]
+    fn a_live_voter_stays_where_the_others_are_no_majority_any_more() {
+        let mut status = group(&[1, 2, 3], &[]);
+        status.peers[1].silent = PATIENCE * 2;
+        assert_eq!(
+            played(OperationKind::RemoveReplica, 2, status.clone()).0,
+            ["Failed"]
+        );
+        assert_eq!(
+            played(OperationKind::RemoveReplica, 3, status).0,
+            ["[Remove(ReplicaId(3))]", "Done"]
+        );
+    }
+
+    #[test]
     fn another_replica_leads_if_it_votes_and_is_not_behind() {
         let transfer = |status| played(OperationKind::TransferLeader, 2, status).0;
         assert_eq!(transfer(group(&[1, 2, 3], &[])), ["2 leads", "Done"]);
@@ -490,5 +581,52 @@ mod tests {
         behind.peers[0].sending = Sending::Probe;
         assert_eq!(transfer(behind), ["Failed"]);
         assert_eq!(transfer(group(&[1, 3], &[])), ["Failed"]);
+    }
+
+    #[test]
+    fn a_voter_goes_only_together_with_the_promotion_of_a_learner_that_is_there() {
+        let (story, _) = played(OperationKind::RemoveReplica, 3, group(&[1, 2, 3], &[4]));
+        assert_eq!(story, ["[Promote(ReplicaId(4)), Remove(ReplicaId(3))]", "Done"]);
+        let (removal, mut nodes) = (planned(OperationKind::RemoveReplica, 3), nodes(&[None; 5]));
+        let mut empty = group(&[1, 2, 3], &[4]);
+        empty.peers[2].sending = Sending::Snapshot;
+        assert_eq!(carry_out(&removal, &empty, &nodes), Step::Wait);
+        nodes.full.insert(NodeId(4));
+        let given_up = Step::Change(vec![MemberChange::Remove(ReplicaId(4))]);
+        assert_eq!(carry_out(&removal, &empty, &nodes), given_up);
+        assert_eq!(complete(GroupId(7), &empty, &nodes), given_up);
+    }
+
+    #[test]
+    fn what_was_planned_for_another_generation_does_not_begin() {
+        let status = group(&[1, 2, 4], &[]);
+        let fenced = |kind, node, generation| fence(&planned(kind, node), generation, &status);
+        let moves = OperationKind::MoveReplica { from: NodeId(2) };
+        for (kind, node) in [
+            (OperationKind::RemoveReplica, 2),
+            (OperationKind::AddReplica, 5),
+            (moves, 5),
+        ] {
+            assert_eq!(
+                [fenced(kind, node, 0), fenced(kind, node, 1)],
+                [Some(Step::Wait), None]
+            );
+            assert!(matches!(
+                fenced(kind, node, 2),
+                Some(Step::End(Ending::Failed, _))
+            ));
+        }
+        assert_eq!(fenced(moves, 4, 2), None, "its own step changed it");
+        assert_eq!(fenced(OperationKind::RemoveReplica, 3, 2), None);
+    }
+
+    #[test]
+    fn learners_do_not_wait_for_nodes_that_are_gone() {
+        let mut nodes = nodes(&[None; 5]);
+        nodes.replicas.retain(|node, _| node.0 <= 3);
+        assert_eq!(
+            complete(GroupId::META, &group(&[1], &[2, 3]), &nodes),
+            promoted(&[2, 3])
+        );
     }
 }
