@@ -2,6 +2,7 @@
 //! tells the meta group of them.
 
 pub(crate) mod audit;
+mod backlog;
 pub mod local;
 pub mod merge;
 pub(crate) mod meta_sync;

@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     Clock = 4,
     /// Its process is about to end.
     Stopping = 8,
+    /// Its log or its memtables are full, and no checkpoint ends: it refuses writes.
+    Backlog = 16,
 }
 
 /// How one node does. All clones of the `Arc` around it are one.
@@ -68,6 +70,7 @@ pub(crate) fn described(faults: u8) -> String {
         (Fault::SlowDisk, "its disk is slow"),
         (Fault::Clock, "its clock is wrong"),
         (Fault::Stopping, "it is stopping"),
+        (Fault::Backlog, "its checkpoints fall behind the writes"),
     ];
     let told = words.iter().filter(|(fault, _)| faults & *fault as u8 != 0);
     told.map(|(_, words)| *words).collect::<Vec<_>>().join(", ")

@@ -60,6 +60,15 @@ impl Turns {
         );
     }
 
+    /// Proposals and appends that were refused because the log or the memtables were full.
+    pub(crate) fn refused_as_full(&self) -> u64 {
+        let of_one = |totals: &Totals| {
+            let refusals = *totals.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+            refusals.log + refusals.memory + refusals.appends_full
+        };
+        self.totals.iter().map(of_one).sum()
+    }
+
     /// What was refused for want of room, by all workers, in the order of the metrics' labels.
     pub(crate) fn refusals(&self) -> [u64; 8] {
         let mut sums = [0; 8];

@@ -1,10 +1,12 @@
-//! Lets other nodes lead while this one should not: its disk is nearly full or slow, its clock is wrong, or an operator wants it to stop.
-//! It goes on following. What no other node can take over it leads on.
+//! Lets other nodes lead while this one should not: its disk is nearly full or slow, its checkpoints fall behind, its clock is wrong,
+//! or an operator wants it to stop. It goes on following. What no other node can take over it leads on.
 
 use crate::cluster::fitness::{Condition, Fault, Fitness, described};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::meta::{Fleet, NodeState};
 use crate::metrics::Metrics;
+use crate::metrics::turns::Turns;
+use crate::ranges::backlog::Backlog;
 use crate::ranges::replicas::{STATUS_TIMEOUT, heir, told};
 use crate::ranges::slow_disk::SlowDisk;
 use crate::view::View;
@@ -35,6 +37,7 @@ pub(crate) struct StepAside {
     pub(crate) store: Weak<Store>,
     pub(crate) fitness: Arc<Fitness>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) turns: Arc<Turns>,
     pub(crate) fleet: watch::Receiver<Fleet>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
     /// How much longer than others it waits meanwhile before it wants to lead.
@@ -47,8 +50,10 @@ impl StepAside {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut before, mut looks, mut disk) = (None, 0, SlowDisk::default());
+        let mut backlog = Backlog::default();
         loop {
             interval.tick().await;
+            self.look_at_room(&mut backlog);
             self.look_at_disk(&mut disk);
             let why = self.reason();
             if why != before {
@@ -68,11 +73,17 @@ impl StepAside {
         }
     }
 
-    fn look_at_disk(&self, disk: &mut SlowDisk) {
-        if let Some(store) = self.store.upgrade() {
-            self.fitness
-                .set(Fault::FullDisk, store.stats().space != Space::Ample);
+    fn look_at_room(&self, backlog: &mut Backlog) {
+        let Some(store) = self.store.upgrade() else { return };
+        let stats = store.stats();
+        self.fitness.set(Fault::FullDisk, stats.space != Space::Ample);
+        let is_behind = backlog.look(stats.checkpoints, self.turns.refused_as_full());
+        if self.fitness.set(Fault::Backlog, is_behind) && is_behind {
+            store.want_checkpoint(); // only that ends it, and without writes none may be due
         }
+    }
+
+    fn look_at_disk(&self, disk: &mut SlowDisk) {
         let writes = &self.metrics.storage.commit_duration;
         let took = disk.measure(writes.get_sample_sum(), writes.get_sample_count());
         self.fitness.set_log_write(took);

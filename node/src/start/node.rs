@@ -703,6 +703,7 @@ impl Core {
             store: Arc::downgrade(&self.store),
             fitness: self.told.fitness.clone(),
             metrics: metrics.clone(),
+            turns: self.turns.clone(),
             fleet: self.told.fleet.subscribe(),
             heartbeats: self.told.heartbeats.subscribe(),
             delay: options.raft.election_timeout_max,

@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { CLOCK, SOCKETS, ACCEPTS, OPENS, KINDS };
+enum { CLOCK, SOCKETS, ACCEPTS, OPENS, SYNCS, KINDS };
 
 // Numbers of 64 bits, as `preload.rs` writes and reads them.
 static volatile struct {
@@ -71,6 +71,11 @@ int sendmmsg(int fd, struct mmsghdr *messages, unsigned count, int flags) {
 
 int accept4(int fd, struct sockaddr *address, socklen_t *length, int flags) {
     return fails(ACCEPTS, EMFILE) ? -1 : NEXT(accept4)(fd, address, length, flags);
+}
+
+int fdatasync(int fd) {
+    while (orders && orders->wrong[SYNCS] < 0) usleep(10000);
+    return fails(SYNCS, EIO) ? -1 : NEXT(fdatasync)(fd);
 }
 
 // The mode is only there where a file may be made; passed on, it does no harm.

@@ -18,11 +18,19 @@ pub enum Wrong {
     Accepts,
     /// Every so many files are not opened (EMFILE).
     Opens,
+    /// `fdatasync`, with which checkpoints are written: below 0 it hangs, above every so many fail (EIO).
+    Syncs,
 }
 
 impl Wrong {
     /// All of them.
-    pub const ALL: [Wrong; 4] = [Wrong::Clock, Wrong::Sockets, Wrong::Accepts, Wrong::Opens];
+    pub const ALL: [Wrong; 5] = [
+        Wrong::Clock,
+        Wrong::Sockets,
+        Wrong::Accepts,
+        Wrong::Opens,
+        Wrong::Syncs,
+    ];
 }
 
 const KINDS: u64 = Wrong::ALL.len() as u64;

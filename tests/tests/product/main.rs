@@ -10,6 +10,7 @@ mod commands;
 mod dashboards;
 mod decoders;
 mod disks;
+mod failing_disk;
 mod formation;
 mod full_disk;
 mod kill_nine;

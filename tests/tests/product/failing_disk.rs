@@ -1,0 +1,96 @@
+//! Real processes whose checkpoints hang or fail: by a small library that is preloaded. The log's own writes pass.
+
+use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, wait_until};
+use std::collections::BTreeMap;
+
+const RANGES: usize = 8;
+
+/// None: that cannot be tried here.
+fn start(count: usize) -> Option<(Cluster, Preload)> {
+    let disks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
+    let cluster = Cluster::start_prepared(count, RANGES, |node| {
+        disks.equip(node);
+        node.tell(&["--storage-memtable-bytes", "1MiB"]);
+    });
+    Some((cluster, disks))
+}
+
+fn connect(node: &Node) -> redis::Connection {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).expect("an address");
+    client.get_connection().expect("a ready node takes connections")
+}
+
+/// Fills memtables, and remembers what was acknowledged.
+struct Writer {
+    connection: redis::Connection,
+    written: BTreeMap<String, Vec<u8>>,
+    rounds: usize,
+}
+
+impl Writer {
+    fn new(node: &Node) -> Writer {
+        Writer {
+            connection: connect(node),
+            written: BTreeMap::new(),
+            rounds: 0,
+        }
+    }
+
+    /// A new key in every range. False: some write failed.
+    fn round(&mut self) -> bool {
+        self.rounds += 1;
+        (0..RANGES).all(|range| {
+            let key = format!("{:02x}:{}", range * 256 / RANGES + 1, self.rounds);
+            let value = key.repeat(50_000 / key.len()).into_bytes();
+            let set = redis::cmd("SET").arg(&key).arg(&value).exec(&mut self.connection);
+            set.map(|()| self.written.insert(key, value)).is_ok()
+        })
+    }
+
+    fn finds_all_through(&self, node: &Node) {
+        let mut connection = connect(node);
+        for (key, value) in &self.written {
+            let found: Vec<u8> = redis::cmd("GET")
+                .arg(key)
+                .query(&mut connection)
+                .expect("an answer");
+            assert!(found == *value, "{key} is lost");
+        }
+    }
+}
+
+#[test]
+fn a_node_whose_checkpoints_hang_lets_others_lead_and_says_why() {
+    let Some((cluster, disks)) = start(3) else { return };
+    let node = &cluster.nodes[0];
+    let leads = || node.metric("flotilla_raft_groups{role=\"leader\"}");
+    wait_until("it leads some ranges", || leads() >= 2.0);
+    let mut writer = Writer::new(&cluster.nodes[1]);
+    disks.set(node, Wrong::Syncs, -1);
+    let says = |words| std::fs::read_to_string(&node.log).expect("a log").contains(words);
+    wait_until("it says that it is behind", || {
+        writer.round();
+        says("its checkpoints fall behind")
+    });
+    wait_until("others take all writes", || leads() == 0.0 && writer.round());
+    disks.set(node, Wrong::Syncs, 0);
+    wait_until("it leads again", || leads() > 0.0);
+    writer.finds_all_through(node);
+}
+
+#[test]
+fn a_sync_that_fails_ends_the_node_and_loses_nothing() {
+    let Some((mut cluster, disks)) = start(1) else {
+        return;
+    };
+    let node = &mut cluster.nodes[0];
+    let mut writer = Writer::new(node);
+    assert!(writer.round());
+    disks.set(node, Wrong::Syncs, 1);
+    wait_until("a checkpoint is tried", || !writer.round());
+    assert_eq!(node.bury().code(), Some(70));
+    disks.set(node, Wrong::Syncs, 0);
+    node.spawn();
+    node.wait_ready();
+    writer.finds_all_through(node);
+}
