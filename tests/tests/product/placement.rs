@@ -183,6 +183,12 @@ fn leaders_spread_again_after_a_rolling_restart_and_a_drained_node_has_none() {
 fn neighbours_merge_while_they_are_written_to() {
     let cluster = Cluster::start(3, RANGES, &[]);
     let counters: Vec<Counter> = cluster.nodes.iter().map(Counter::start).collect();
+    // A range has one operation at a time.
+    order(&cluster, 0, "balance pause").expect("nothing else is begun");
+    wait_until("nothing else is under way", || {
+        let operations = said(&cluster, 0, "ops ls");
+        operations.is_ok_and(|all| all.iter().all(|operation| operation["state"] != "running"))
+    });
     let ids: Vec<u64> = homes(&cluster, 0).into_keys().collect();
     for id in ids.iter().step_by(2) {
         order(&cluster, 1, &format!("range merge {id} --wait=60s")).expect("it merges");

@@ -82,7 +82,7 @@ fn wait_until_quiet(cluster: &Cluster) {
 
 type Content = BTreeMap<GroupId, BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// All groups' keys and values, as a stopped node's file holds them.
+/// All ranges' keys and values, as a stopped node's file holds them.
 fn content(directory: &Path, cluster: ClusterId, node: u64) -> Content {
     let identity = Identity {
         cluster,
@@ -91,7 +91,9 @@ fn content(directory: &Path, cluster: ClusterId, node: u64) -> Content {
     let path = directory.join(format!("data-{node}")).join("node.redb");
     let opened = Store::open(&path, identity, Options::small(1)).expect("a stopped node's file opens");
     let state = opened.store.state(0);
-    let content = opened.groups.iter().map(|found| {
+    // The meta group is written to while the nodes stop one by one: it hears who leads instead.
+    let ranges = opened.groups.iter().filter(|found| found.group != GroupId::META);
+    let content = ranges.map(|found| {
         let mut rows = BTreeMap::new();
         state.scan(found.group, &[], None, &mut |key, value| {
             rows.insert(key.to_vec(), value.to_vec());
