@@ -70,6 +70,9 @@ pub(crate) struct Notes {
     /// The longest that a replica of this node ever promised to follow nobody else than its leader, in milliseconds.
     #[serde(default)]
     pledge_ms: u64,
+    /// Nodes that have left the cluster for good.
+    #[serde(default)]
+    left: BTreeSet<u64>,
 }
 
 /// A node that said hello, or that the meta group knows.
@@ -137,6 +140,9 @@ impl Notes {
 
     /// A node's file is remembered once and for all, its address as it was told last.
     fn hear(&mut self, node: &NodeRecord) {
+        if node.state == NodeState::Left {
+            self.left.insert(node.member.node.0);
+        }
         let Some(file) = node.file else { return };
         let met = self
             .met
@@ -184,8 +190,6 @@ struct Heard {
     /// Those that said hello to this process, which began then.
     met: BTreeSet<u64>,
     since: Instant,
-    /// Those that have left the cluster.
-    left: BTreeSet<u64>,
 }
 
 impl Default for Heard {
@@ -194,7 +198,6 @@ impl Default for Heard {
             records: BTreeMap::new(),
             has_grown: false,
             met: BTreeSet::new(),
-            left: BTreeSet::new(),
             since: Instant::now(),
         }
     }
@@ -217,6 +220,7 @@ impl ClusterFile {
                 spreads: false,
                 given_up: None,
                 pledge_ms: 0,
+                left: BTreeSet::new(),
             },
             Err(error) => {
                 let message = format!("cannot read {}: {error}", path.display());
@@ -448,13 +452,11 @@ impl ClusterFile {
 
     /// Whether the node has left the cluster for good.
     pub(crate) fn has_left(&self, node: NodeId) -> bool {
-        self.heard().left.contains(&node.0)
+        self.lock().left.contains(&node.0)
     }
 
     /// What the meta group tells of the nodes and of itself.
     pub(crate) fn hear(&self, news: &News) {
-        let left = news.nodes.iter().filter(|node| node.state == NodeState::Left);
-        self.heard().left = left.map(|node| node.member.node.0).collect();
         let before = self.lock().clone();
         let mut after = before.clone();
         news.nodes.iter().for_each(|node| after.hear(node));

@@ -1,5 +1,6 @@
 //! `flotilla dev`: a whole cluster in one process. Makes what is missing, waits for leaders, says how to use it.
 
+use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
 use crate::options::{DevOptions, NodeOptions};
 use crate::start::node::{Node, Plan};
@@ -8,7 +9,6 @@ use crate::start::ports::Listeners;
 use crate::start::signals::{Signals, Wish};
 use crate::start::{credentials, start_logging, store_options};
 use crate::trust::{self, Files, LEAF_LIFETIME};
-use multiraft::NodeId;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -66,7 +66,7 @@ pub struct Cluster {
 impl Cluster {
     /// Takes all ports first, then makes certificates, then starts the nodes.
     pub fn start(options: &DevOptions) -> Result<Cluster, Failure> {
-        let nodes = options.all();
+        let nodes = members(options);
         let listeners = nodes.iter().map(|node| Listeners::bind(&node.listen));
         let listeners: Vec<Listeners> = listeners.collect::<Result<_, _>>()?;
         make_certificates(&options.data_dir, &nodes)?;
@@ -143,6 +143,16 @@ impl Cluster {
     }
 }
 
+/// The nodes that were not taken out of the cluster: one that was would be refused, and end the process.
+fn members(options: &DevOptions) -> Vec<NodeOptions> {
+    let mut nodes = options.all();
+    // What is wrong with a file is told when its node starts.
+    let open = |node: &NodeOptions| ClusterFile::open(&node.data_dir, node.node_id).ok();
+    let files: Vec<ClusterFile> = nodes.iter().filter_map(open).collect();
+    nodes.retain(|node| !files.iter().any(|file| file.has_left(node.node_id)));
+    nodes
+}
+
 fn plan(mut options: NodeOptions, listeners: Listeners) -> Result<Plan, Failure> {
     let storage = &mut options.storage;
     storage.ring_bytes = storage.ring_bytes.min(RING_BYTES_MAX);
@@ -176,13 +186,14 @@ fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Fail
 
 /// What a user sees when everything runs.
 fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
+    let nodes = members(options);
     let mut text = format!(
         "flotilla dev: {} nodes, {ranges} ranges, ready in {} ms\n\n  data    {} (kept: start again to find it)\n",
-        options.nodes,
+        nodes.len(),
         took.as_millis(),
         options.data_dir.display()
     );
-    for node in options.all() {
+    for node in &nodes {
         let listen = &node.listen;
         writeln!(
             text,
@@ -191,8 +202,10 @@ fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
         )
         .expect("writing to a string");
     }
-    let first = &options.node(NodeId(1)).listen;
-    let last = &options.node(NodeId(options.nodes as u64)).listen;
+    let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else {
+        return text;
+    };
+    let (first, last) = (&first.listen, &last.listen);
     write!(
         text,
         "\nTry\n  redis-cli -p {} set hello world\n  redis-cli -p {} get hello\n  curl 'http://{}/readyz?verbose'\n\

@@ -166,6 +166,19 @@ fn nodes_write_down_how_far_the_logs_of_the_others_are() {
 }
 
 #[test]
+fn a_node_that_has_left_is_not_started_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = options(directory.path());
+    started(&options).stop().unwrap();
+    let path = directory.path().join("node-1/cluster.json");
+    let mut notes: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    notes["left"] = serde_json::json!([3]);
+    std::fs::write(&path, notes.to_string()).unwrap();
+    let _its_port = TcpListener::bind(("127.0.0.1", options.resp_port + 2)).unwrap();
+    started(&options).stop().unwrap();
+}
+
+#[test]
 fn a_taken_port_and_another_nodes_directory_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let options = options(directory.path());
