@@ -66,13 +66,13 @@ impl Gatherer {
     fn node_of(&self, record: NodeRecord) -> Node {
         let id = record.member.node;
         let heard = self.heartbeats.borrow().get(&id).copied();
-        // A node of an older version answers no heartbeat: its link says that it is there.
+        // The link says it sooner than a heartbeat after a restart, and also of an older version, which answers none.
         let is_linked = || {
             self.transport
                 .upgrade()
                 .is_some_and(|transport| transport.is_up(id))
         };
-        let is_there = id == self.node || (heard.is_none() && is_linked());
+        let is_there = id == self.node || is_linked();
         let silent = match heard {
             _ if is_there => Duration::ZERO,
             Some(heard) => heard.asked.elapsed(),

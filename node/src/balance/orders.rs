@@ -213,6 +213,11 @@ pub(crate) fn is_up(picture: &Picture, node: u64) -> bool {
     node.is_some_and(|node| node.health == Health::Live)
 }
 
+/// Whether the node's disk is nearly full.
+pub(crate) fn is_full(picture: &Picture, node: u64) -> bool {
+    picture.nodes.get(&node).is_some_and(Node::is_full)
+}
+
 /// Whether the range's replica on the node is there.
 pub(crate) fn answers(picture: &Picture, range: &Range, node: u64) -> bool {
     is_up(picture, node) && !range.barred.contains(&node)
@@ -303,9 +308,15 @@ fn check_room(now: &Picture, then: &Picture) -> Result<(), Failure> {
     }
     let why =
         format!("{needed} replicas of a range need as many nodes, and only {hosts} could have one then");
-    Err(conflict(why + &aside(&obstacles)).hint(
-        "add a node first (`flotilla start --join`), or have fewer replicas (`flotilla balance rules --replicas`)",
-    ))
+    let hint = match then.settings.require.is_empty() {
+        true => {
+            "add a node first (`flotilla start --join`), or have fewer replicas (`flotilla balance rules --replicas`)"
+        }
+        false => {
+            "give more nodes the required labels (`flotilla node label`), or add a node first that has them"
+        }
+    };
+    Err(conflict(why + &aside(&obstacles)).hint(hint))
 }
 
 /// Reasons in parentheses, if there are any.

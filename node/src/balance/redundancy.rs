@@ -1,10 +1,9 @@
 //! How many replicas of the ranges are there, and what may stop without harm: the line `replicas` of `flotilla status`. Pure.
 
-use super::orders::{answers, counted, is_up, named, wanted};
+use super::orders::{answers, counted, is_full, is_up, named, wanted};
 use super::{Health, Picture, Range, plan};
 use multiraft::GroupId;
 use serde_json::{Value, json};
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the cluster bears.
@@ -24,6 +23,8 @@ pub(crate) struct Redundancy {
     up: usize,
     /// Nodes with replicas that are not.
     down: Vec<u64>,
+    /// Nodes with replicas whose disks are nearly full.
+    full: Vec<u64>,
     /// When what is missing is back, if anything is.
     outlook: Option<String>,
 }
@@ -36,7 +37,7 @@ impl Redundancy {
             up: picture.nodes.keys().filter(|node| is_up(picture, **node)).count(),
             ..Redundancy::default()
         };
-        let (mut needed, mut down) = (BTreeSet::new(), BTreeSet::new());
+        let (mut needed, mut down, mut full) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for (id, range) in &picture.ranges {
             let there: Vec<u64> = range
                 .voters()
@@ -47,16 +48,20 @@ impl Redundancy {
                 let count = counting(picture, range, wanted(picture, *id));
                 *found.ranges.entry(count).or_default() += 1;
             }
-            found.spare = found.spare.min(there.len().saturating_sub(least));
-            match there.len().cmp(&least) {
-                Ordering::Less => found.lost.push(*id),
-                Ordering::Equal => needed.extend(there),
-                Ordering::Greater => {}
+            found.lost.extend((there.len() < least).then_some(*id));
+            // A replica on a full disk votes, but soon takes no more writes.
+            let (short, able): (Vec<u64>, Vec<u64>) =
+                there.into_iter().partition(|home| is_full(picture, *home));
+            found.spare = found.spare.min(able.len().saturating_sub(least));
+            if able.len() <= least {
+                needed.extend(able);
             }
+            full.extend(short);
             down.extend(range.homes.iter().copied().filter(|home| !is_up(picture, *home)));
         }
         found.needed = needed.into_iter().collect();
         found.down = down.into_iter().collect();
+        found.full = full.into_iter().collect();
         if found.lost.is_empty() && found.ranges.keys().any(|there| *there < found.wanted) {
             found.outlook = outlook(picture, &found.down);
         }
@@ -88,13 +93,21 @@ impl Redundancy {
             let verb = if self.down.len() == 1 { "is" } else { "are" };
             text.push_str(&format!("; {} {verb} down", named("node", &self.down)));
         }
+        text.extend(self.lack_of_space().map(|lack| format!("; {lack}")));
         let outlook = self.outlook.as_ref().map(|outlook| format!("; {outlook}"));
         format!("{text}; {}{}", self.bears(), outlook.unwrap_or_default())
     }
 
+    /// Whose disks are nearly full, if anybody's are.
+    pub(crate) fn lack_of_space(&self) -> Option<String> {
+        (!self.full.is_empty()).then(|| format!("disk space is short on {}", named("node", &self.full)))
+    }
+
     fn bears(&self) -> String {
         match (&self.lost[..], self.spare) {
-            ([], 0) if self.needed.len() == self.up => "no node may stop".to_owned(),
+            ([], 0) if self.needed.len() == self.up || self.needed.is_empty() => {
+                "no node may stop".to_owned()
+            }
             ([], 0) => format!("{} must not stop", named("node", &self.needed)),
             ([], 1) => "any one node may stop".to_owned(),
             ([], spare) => format!("any {spare} nodes may stop"),
@@ -110,6 +123,7 @@ impl Redundancy {
             "rangesWithoutMajority": self.lost,
             "nodesThatMayStop": if self.lost.is_empty() { self.spare } else { 0 },
             "nodesDown": self.down,
+            "nodesShortOfSpace": self.full,
         })
     }
 }
@@ -154,6 +168,8 @@ fn outlook(picture: &Picture, down: &[u64]) -> Option<String> {
 mod tests {
     use super::super::orders::tests::{cluster, put_down};
     use super::*;
+    use crate::balance::orders::{Order, Wish, weigh};
+    use crate::cluster::fitness::{Fault, described};
 
     fn text(picture: &Picture) -> String {
         Redundancy::of(picture).text()
@@ -173,6 +189,28 @@ mod tests {
             "4 ranges with 1 of 3 replicas; no node may stop"
         );
         assert_eq!(text(&Picture::default()), "no range is known yet");
+    }
+
+    #[test]
+    fn a_replica_on_a_full_disk_is_not_counted_on() {
+        let mut picture = cluster(3, 3);
+        picture.nodes.get_mut(&3).unwrap().unfit = described(Fault::FullDisk as u8);
+        assert_eq!(
+            text(&picture),
+            "4 ranges with 3 of 3 replicas; disk space is short on node 3; nodes 1, 2 must not stop"
+        );
+        let drain = |node| {
+            weigh(
+                &picture,
+                &Order::Node {
+                    node,
+                    wish: Wish::Drain,
+                },
+            )
+        };
+        let why = drain(1).expect_err("writes would stop").message;
+        assert!(why.contains("node 3 is short of disk space"), "{why}");
+        assert!(drain(3).is_ok());
     }
 
     #[test]

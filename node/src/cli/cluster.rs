@@ -76,6 +76,16 @@ struct Seen {
     replicas: Option<Result<Redundancy, String>>,
 }
 
+impl Seen {
+    fn health(&self) -> Health {
+        let lack = self.replicas.iter().flatten().find_map(Redundancy::lack_of_space);
+        match (health(&self.status), lack) {
+            (Health::Good, Some(lack)) => Health::Bad(lack),
+            (health, _) => health,
+        }
+    }
+}
+
 async fn replicas(client: &Client) -> Option<Result<Redundancy, String>> {
     Some(match glance(client).await? {
         Ok(picture) if picture.hold.is_empty() => Ok(Redundancy::of(&picture)),
@@ -98,7 +108,7 @@ pub(super) fn status(arguments: &StatusArguments, output: Format) -> Result<(), 
         };
         let seen = with_client(&arguments.connection, ask)?;
         output::print(&render_status(&seen, output));
-        match health(&seen.status) {
+        match seen.health() {
             Health::Good => Ok(()),
             Health::Bad(why) => Err(Failure::new(
                 Code::NotHealthy,
@@ -206,7 +216,7 @@ fn clock_json(clock: &ClockRow) -> serde_json::Value {
 
 fn render_status(seen: &Seen, output: Format) -> String {
     let Seen { status, clocks, .. } = seen;
-    let (healthy, word) = match health(status) {
+    let (healthy, word) = match seen.health() {
         Health::Good => (true, "healthy".to_string()),
         Health::Bad(why) => (false, format!("NOT HEALTHY: {why}")),
     };

@@ -1,8 +1,8 @@
 //! Orders about nodes: to stop one for a while, to take one out, to label one.
 
 use super::{
-    BY_HAND, Decision, Wish, after, aside, check_room, check_view, conflict, counted, is_majority, is_up,
-    known, named, obstacle,
+    BY_HAND, Decision, Wish, after, aside, check_room, check_view, conflict, counted, is_full, is_majority,
+    is_up, known, named, obstacle,
 };
 use crate::balance::forecast;
 use crate::balance::picture::{Picture, Range};
@@ -150,11 +150,11 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
     let (code, hint) = match absent.is_empty() {
         true => (
             Code::Conflict,
-            "they have too few replicas: add nodes first (`flotilla start --join`)",
+            "they have too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla balance rules --replicas`",
         ),
         false => (
             Code::NotHealthy,
-            "start those nodes again, or have them replaced first (`flotilla node replace`); `flotilla node undrain` ends a drain",
+            "start those nodes again, give them space, or have them replaced first (`flotilla node replace`); `flotilla node undrain` ends a drain",
         ),
     };
     Err(Failure::new(code, why + &aside(&absent)).hint(hint))
@@ -169,7 +169,7 @@ fn absence(picture: &Picture, id: u64) -> Option<String> {
     match (is_up(picture, id), is_draining) {
         (false, _) => Some(format!("node {id} is down")),
         (true, true) => Some(format!("node {id} is draining")),
-        (true, false) => None,
+        (true, false) => is_full(picture, id).then(|| format!("node {id} is short of disk space")),
     }
 }
 
@@ -193,7 +193,7 @@ pub(super) fn label(
     }
     let said = labels.iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
-        None => format!("{name} as the node says itself"),
+        None => format!("{name} is taken back"),
     });
     let says = format!("labels of node {id}: {}", said.collect::<Vec<_>>().join(", "));
     Ok(Decision::send(command, says))
