@@ -95,7 +95,7 @@ fn supposed(text: &str) -> Result<Order, String> {
             ..Rules::default()
         })),
         _ => Err(format!(
-            "`{text}` is no order that can be supposed: write it like `decommission 3`"
+            "`{text}` is no order that can be supposed: write `decommission 3`, `replace 3`, `drain 3`, `undrain 3`, `label 3 zone=a` or `replicas 5`"
         )),
     }
 }
@@ -276,7 +276,12 @@ fn hold_line(picture: &Picture) -> Option<String> {
 fn show_plan(arguments: &PlanArguments, output: Format) -> Result<(), Failure> {
     let mut picture = with_client(&arguments.connection, async |client| picture(&client).await)?;
     for order in &arguments.supposed {
-        if let Some(command) = weigh(&picture, order)?.command {
+        let decision = weigh(&picture, order)?;
+        // Not all that follows is an operation: a drained node hands its leaders over by itself.
+        if output != Format::Json {
+            output::print(&format!("supposed: {}", decision.says));
+        }
+        if let Some(command) = decision.command {
             picture = after(&picture, &command);
         }
     }
@@ -296,7 +301,7 @@ fn render_plan(picture: &Picture, steps: &[Planned], blocked: &[Blocked], output
     }
     let mut lines: Vec<String> = hold_line(picture).into_iter().collect();
     match steps {
-        [] => lines.push("nothing is to be moved".to_owned()),
+        [] => lines.push("no operation is planned".to_owned()),
         steps => lines.push(steps_table(steps, output)),
     }
     let blocked = blocked.iter();

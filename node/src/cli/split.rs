@@ -74,14 +74,16 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
 /// Any node carries out an order, but only a range's leader knows its load.
 async fn whom(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
     let client = connect(connection.resolve()?).await?;
-    if order.by != Some(SplitBy::Load) {
+    let Some(id) = order.range else {
         return Ok(client);
-    }
+    };
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
-    let id = order.range.unwrap_or_default();
     let range = ranges.iter().find(|range| range.id == id).ok_or_else(|| {
         Failure::new(Code::NotFound, format!("there is no range {id}")).hint("`flotilla range ls` lists them")
     })?;
+    if order.by != Some(SplitBy::Load) {
+        return Ok(client);
+    }
     let leader = nodes.iter().find(|node| range.leader == Some(node.id));
     let leader = leader.ok_or_else(|| {
         Failure::new(Code::NotHealthy, format!("range {id} has no leader now"))

@@ -24,7 +24,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let Planned {
             kind, group, node, ..
         } = planned;
-        let what = format!("{kind} {group} on node {}", node.0);
+        let what = match is_of_first_rules(kind) {
+            true => format!("{kind} {group} on node {}", node.0),
+            false => format!("{kind} of range {} on node {}", group.0, node.0),
+        };
         match self.may_begin(&planned) {
             Ok(Some(id)) => Ok(Answer::Begun(id)),
             Ok(None) => {

@@ -293,7 +293,8 @@ impl Default for Settings {
 
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} replicas", self.replicas)?;
+        let plural = if self.replicas == 1 { "" } else { "s" };
+        write!(f, "{} replica{plural}", self.replicas)?;
         if !self.spread.is_empty() {
             write!(f, ", spread by {}", self.spread.join(" and "))?;
         }

@@ -40,7 +40,11 @@ pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, Failur
     let mut new = settings.spread.iter().filter(|label| !known.contains(label));
     new.try_for_each(|label| check_spread(picture, label))?;
     let moves = (settings.replicas, &settings.require) != (now.replicas, &now.require);
-    let says = settings.to_string();
+    let says = match settings.replicas {
+        more if more >= now.replicas => settings.to_string(),
+        1 => format!("{settings}: all other replicas are deleted, and the loss of any disk then loses data"),
+        _ => format!("{settings}: the other replicas are deleted"),
+    };
     let command = Command::Configure(settings);
     if moves {
         check_room(picture, &after(picture, &command))?;

@@ -118,7 +118,9 @@ pub(super) fn refusal_text(outcome: &Outcome) -> &'static str {
         Outcome::Refused(Refusal::Stopping) => {
             "TRYAGAIN this node is stopping: nothing was changed, use another node"
         }
-        Outcome::Refused(Refusal::TooLarge) => "ERR the command is too large: nothing was changed",
+        Outcome::Refused(Refusal::TooLarge) => {
+            "ERR the command is too large, more than an eighth of storage.ring_bytes or 16 MiB: nothing was changed"
+        }
         Outcome::Refused(
             Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_),
         ) => "CLUSTERDOWN the key's range has no leader that can be reached: nothing was changed, try again",
