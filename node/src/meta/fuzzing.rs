@@ -167,6 +167,11 @@ fn commands() -> Vec<Command> {
             node: NodeId(3),
             ..planned()
         }),
+        Command::Decline {
+            kind: JournalKind::Operation,
+            inputs: "node 3: decommission".to_owned(),
+            reason: "too few nodes would be left".to_owned(),
+        },
     ]
 }
 
