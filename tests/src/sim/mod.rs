@@ -97,7 +97,8 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     }
     options.hazards.provoke(settings.bug);
     options.lie_on(settings.disk_kind(options.disk.kind));
-    options.draw_placement(seed, settings.bug.map(Bug::needs_placement).or(settings.placed));
+    let is_placed = settings.bug.map(Bug::needs_placement).or(settings.placed);
+    options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));
     let mut world = world::World::new(seed, &options, settings.bug, settings.transcript);
     let mut run = || panics::catch(|| world.run()).err();
     let panic = match settings.bug.and_then(Bug::of_core) {
