@@ -180,7 +180,9 @@ impl World {
                 format!("{guest} has {records} records, {host} heard of {heard}"),
             );
         }
-        let is_welcome = !is_older || !remembers;
+        // However often it starts there: the starts that its disk knows are not those that the others heard of.
+        let is_old = is_older || self.past.right.contains_key(&guest);
+        let is_welcome = !is_old || !remembers;
         if is_welcome {
             self.hear_of_records(host, guest);
         }
