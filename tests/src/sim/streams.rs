@@ -22,6 +22,8 @@ const PATIENCE: Nanos = 1000 * MS;
 pub(super) struct Streams {
     last: u64,
     open: BTreeMap<u64, Stream>,
+    /// When a piece of any of them arrived last.
+    pub(super) moved: Nanos,
 }
 
 struct Stream {
@@ -208,6 +210,7 @@ impl World {
                     return Next::End(BulkOutcome::Refused(words));
                 }
                 stream.stage = Stage::Body(incoming);
+                self.streams.moved = self.now;
                 return Next::Step(self.network.pace() + 10 * US);
             }
             Ok(None) => incoming.arrive(),

@@ -424,8 +424,10 @@ impl World {
             Phase::Rest { since } => (*since, self.noise(*since)),
             Phase::Agreement { since } | Phase::Settling { since } => (*since, self.disagreement(*since)),
         };
+        // With a journal of operations, a snapshot of the meta group takes seconds here.
+        let carried = if self.is_placed { self.streams.moved } else { 0 };
         match missing {
-            Some((moved, text)) if now - moved > self.options.recovery_max() => {
+            Some((moved, text)) if now - moved.max(carried) > self.options.recovery_max() => {
                 self.checkers.fail(name, text);
             }
             Some((_, text)) if now - since > LONGEST * self.options.recovery_max() => {
