@@ -133,14 +133,31 @@ impl WallClock {
     }
 }
 
+/// Entries of other leaders that came on time, by a time that has gone at the speed of real time since the first of them.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    first: Steady,
+    /// The last moment at which one came, and how many there were. What comes within `LATE_MAX` is one.
+    last: i64,
+    moments: u32,
+}
+
+impl Heard {
+    /// Somebody has given this time lately. Two moments do not show that: a start replays the log, and its end comes once a majority is
+    /// there, both as late as the cluster was down.
+    fn is_live(&self) -> bool {
+        self.moments >= 3 && self.last - self.first.since >= 3 * LATE_MAX
+    }
+}
+
 /// The time of one group, as this node knows it.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     /// The largest stamp applied.
     clock: i64,
     time: Steady,
-    /// The time that others gave, and since when it has gone at the speed of real time. None: no entry of theirs was applied.
-    heard: Option<Steady>,
+    /// None: no entry of another leader was applied.
+    heard: Option<Heard>,
     /// The time before it was last set back, by an entry that a slower clock gave, or that came late after a pause.
     before: i64,
     /// The last stamp given here, which the log brings back later. Larger ones are another leader's.
@@ -190,12 +207,24 @@ impl Pace {
             if self.time.ahead < before {
                 self.before = before;
             }
-            let goes_on = |heard: &Steady| {
-                (self.time.ahead - heard.ahead).abs() <= LATE_MAX + (now - heard.since) / SLEW
-            };
-            self.heard = self.heard.filter(goes_on).or(Some(self.time));
+            self.hear(ahead, now);
             self.is_own = false;
         }
+    }
+
+    fn hear(&mut self, ahead: i64, now: i64) {
+        let goes_on = |Heard { first, .. }: &Heard| {
+            (self.time.ahead - first.ahead).abs() <= LATE_MAX + (now - first.since) / SLEW
+        };
+        let mut heard = self.heard.filter(goes_on).unwrap_or(Heard {
+            first: self.time,
+            last: now,
+            moments: 1,
+        });
+        if self.time.ahead - ahead <= LATE_MAX && now - heard.last >= LATE_MAX {
+            (heard.last, heard.moments) = (now, heard.moments.saturating_add(1));
+        }
+        self.heard = Some(heard);
     }
 
     /// Whether nobody can say yet what time it is for the group: it is behind this node's clock, which may be wrong. What was written by
@@ -216,8 +245,7 @@ impl Pace {
             let heard = self.time.ahead;
             // Without a source, what was heard last is old, or the time of a clock that is gone. A log that is caught up with goes
             // faster than time does.
-            let lasted = self.heard.take().map_or(0, |first| self.time.since - first.since);
-            let is_live = lasted >= 3 * LATE_MAX;
+            let is_live = self.heard.take().is_some_and(|heard| heard.is_live());
             let alone = if is_live { heard } else { ours.max(heard) };
             let source = wall
                 .source(ours, heard)
@@ -377,6 +405,16 @@ mod tests {
             .step_by(500)
             .for_each(|now| node.follow(now - HOUR, now));
         assert_passed((6000, 6000 - HOUR), (36_000, node.lead(36_000)));
+    }
+
+    #[test]
+    fn time_passes_while_the_cluster_is_down_though_its_nodes_start_seconds_apart() {
+        for last in [-20_000, -16_000] {
+            let mut node = Node::new(0);
+            node.follow(-20_100, 1);
+            node.follow(last, 4000); // it is known to be committed once another node is there
+            assert_eq!(node.lead(4100), 4100);
+        }
     }
 
     #[test]

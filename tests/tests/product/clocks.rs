@@ -58,6 +58,30 @@ fn keys_live_as_long_as_they_were_told_while_the_clock_is_set_forward_and_back()
 }
 
 #[test]
+fn time_to_live_passes_while_the_cluster_is_down() {
+    let mut cluster = Cluster::start(3, 8, &[]);
+    let mut redis = connect(&cluster.nodes[0]);
+    let keys = ["1", "3", "5", "7", "9", "b", "d", "f"];
+    for key in keys {
+        let () = ask(&mut redis, &format!("SET {key}long value EX 1000"));
+        let () = ask(&mut redis, &format!("SET {key}short value EX 3"));
+    }
+    let written = Instant::now();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut cluster.nodes[..2] {
+        std::thread::sleep(Duration::from_secs(5)); // pace: the outage, and the first node alone
+        node.spawn();
+    }
+    cluster.nodes[..2].iter().for_each(Node::wait_ready);
+    let mut redis = connect(&cluster.nodes[0]);
+    for key in keys {
+        let passed = written.elapsed().as_secs();
+        let left: u64 = ask(&mut redis, &format!("TTL {key}long"));
+        assert!(left + passed <= 1001, "{key}: {left} s are left after {passed}");
+    }
+}
+
+#[test]
 fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
     const LEADS: &str = "flotilla_raft_groups{role=\"leader\"}";
     const WRONG: &str = "flotilla_clock_wrong";
