@@ -67,7 +67,7 @@ impl Overview {
             id: range.group.0,
             start: range.start.to_vec(),
             end: range.end.as_ref().map(|end| end.to_vec()),
-            leader: self.view.leader(range.group).map(|node| node.0),
+            leader: self.leader(range).map(|node| node.0),
             voters: range.replicas.values().map(|node| node.0).collect(),
             generation: range.generation,
             ..RangeRow::default()
@@ -92,6 +92,13 @@ impl Overview {
             .collect()
     }
 
+    /// Of a range without a replica here only its last leader is known, which may be down by now.
+    fn leader(&self, range: &RangeDescriptor) -> Option<NodeId> {
+        let is_here = range.replica_on(self.node).is_some();
+        let leader = self.view.leader(range.group);
+        leader.filter(|leader| is_here || self.is_live(*leader))
+    }
+
     fn is_live(&self, node: NodeId) -> bool {
         let transport = self.transport.upgrade();
         node == self.node || transport.is_some_and(|transport| transport.is_up(node))
@@ -105,7 +112,7 @@ impl Admin for Overview {
 
     fn status(&self) -> Status {
         let (nodes, ranges) = (self.members(), self.known_ranges());
-        let known = |range: &&RangeDescriptor| self.view.leader(range.group).is_some();
+        let known = |range: &&RangeDescriptor| self.leader(range).is_some();
         let here = |range: &&RangeDescriptor| self.view.leads(range.group).is_some();
         let live = nodes.iter().filter(|member| self.is_live(member.node));
         Status {

@@ -231,6 +231,9 @@ impl<'a> View<'a> {
         let why = match self.board.nodes[site].flaw {
             Some(_) => obstacle(node, &self.picture.settings).map(|why| format!("it {why}")),
             None if !is_live(self.picture, id) => Some("it is silent, and may come back".to_owned()),
+            None if node.is_full() => {
+                Some("its disk is nearly full: give it space, or decommission it".to_owned())
+            }
             None => near(&self.board, at, site, site),
         };
         format!(
@@ -273,7 +276,7 @@ impl<'a> View<'a> {
         if as_far.peek().is_none() {
             "replicas of the range would be nearer to each other".to_owned()
         } else if !as_far.any(|home| helps(&home)) {
-            format!("it has {share} to do, and a move would not even that out")
+            format!("it has {share} to do, and a move that the rules allow would not even that out")
         } else if self.picture.settings.is_paused {
             format!("it has {share} to do, but balancing is paused")
         } else if placed.range.moves >= MOVES_OF_A_RANGE_MAX {
@@ -320,6 +323,9 @@ fn outlook(picture: &Picture, node: &Node, replicas: usize) -> String {
         (NodeState::Leaving, _) => format!("it is leaving: {left} must go to other nodes first"),
         (NodeState::Left, _) => "it has left the cluster, and cannot come back".to_owned(),
         (NodeState::Expected, _) => "it has not joined yet".to_owned(),
+        (_, Health::Dead) if replicas == 0 => {
+            "it counts as lost, and has no replicas: `flotilla node replace` takes it out".to_owned()
+        }
         (_, Health::Dead) => format!("it counts as lost: its {left} are replaced on other nodes"),
         (_, Health::Silent(seconds)) => {
             format!("it has not been heard for {seconds} seconds: its replicas are replaced if it stays away")
@@ -330,7 +336,9 @@ fn outlook(picture: &Picture, node: &Node, replicas: usize) -> String {
         },
         _ => match obstacle(node, &picture.settings) {
             Some(why) => format!("it keeps its replicas and gets no others: it {why}"),
-            None => "it has its share of replicas and leaders".to_owned(),
+            None => {
+                "it stays, and has as many replicas and leaders as the rules and the load give it".to_owned()
+            }
         },
     }
 }

@@ -320,7 +320,7 @@ fn lost(board: &Board<'_>, at: usize, live: usize) -> String {
         false => "is no majority: it takes no writes, and its replicas cannot be changed",
     };
     format!(
-        "only {live} of its {} is there, which {sure}. Start {} again",
+        "only {live} of its {} is there, which {sure}. Start {} again; if that cannot be, `flotilla debug recover` goes on with what there is",
         words::count(homes.len(), "replica"),
         words::nodes(down.map(|home| board.nodes[*home].id))
     )
@@ -356,7 +356,17 @@ fn nowhere(board: &Board<'_>, from: usize, flaw: Flaw) -> String {
         named => format!(" ({})", named.join("; ")),
     };
     let advice = match flaw {
-        Flaw::Dead => format!("start node {} again, or add a node", site.id),
+        Flaw::Dead => match board
+            .nodes
+            .iter()
+            .find(|other| other.node.state == NodeState::Leaving && other.is_live)
+        {
+            Some(other) => format!(
+                "start node {} again, add a node, or let node {} stay",
+                site.id, other.id
+            ),
+            None => format!("start node {} again, or add a node", site.id),
+        },
         Flaw::Barred => "add a node, or have it made anew with `flotilla range remove-replica`".to_owned(),
         Flaw::Leaving => format!("add a node, or let node {} stay", site.id),
         Flaw::Misplaced => "add a node that has it, or label one".to_owned(),

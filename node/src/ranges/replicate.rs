@@ -353,13 +353,17 @@ impl<L: Local> Replicator<L> {
         if promotes && !self.are_linked(status, task).await {
             return Ok(());
         }
+        let done = match changes[..] {
+            [MemberChange::Add(..)] => "the new replica is sent the range's data",
+            _ => "its members have changed",
+        };
         match self.local.change(group, changes).await {
             Ok(()) => {}
             Err(why) if passes(why) => return Ok(()),
             Err(why) => return Err(why.to_string()),
         }
         task.told = None;
-        self.tell(task, operation, "its members have changed").await;
+        self.tell(task, operation, done).await;
         Ok(())
     }
 

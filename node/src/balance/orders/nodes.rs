@@ -17,7 +17,7 @@ pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, 
     match wish {
         Wish::Drain => drain(picture, id, state),
         Wish::Undrain => undrain(id, state),
-        Wish::Stay => Ok(stay(id, state)),
+        Wish::Stay => Ok(stay(picture, id, state)),
         Wish::Replace if is_up(picture, id) => Err(conflict(format!(
             "node {id} was heard a moment ago: only one that is down is replaced"
         ))
@@ -59,10 +59,16 @@ fn undrain(id: u64, state: NodeState) -> Result<Decision, Failure> {
     }
 }
 
-fn stay(id: u64, state: NodeState) -> Decision {
+fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
     match state {
         NodeState::Leaving => {
-            let says = format!("node {id} stays, and may have replicas and lead ranges again");
+            let mut says = format!("node {id} stays, and may have replicas and lead ranges again");
+            let planned = picture.running.iter().map(|operation| &operation.planned);
+            let going = planned.filter(|planned| planned.kind.changes(planned.node).1 == Some(NodeId(id)));
+            if let count @ 1.. = going.count() {
+                let moves = counted(count, "move");
+                says += &format!(". Under way: {moves} from it, which only `flotilla ops cancel` ends");
+            }
             Decision::send(set(id, NodeState::Joined), says)
         }
         _ => Decision::already(format!("node {id} is not leaving")),
@@ -154,7 +160,7 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
         ),
         false => (
             Code::NotHealthy,
-            "start those nodes again, give them space, or have them replaced first (`flotilla node replace`); `flotilla node undrain` ends a drain",
+            "start those nodes again, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`",
         ),
     };
     Err(Failure::new(code, why + &aside(&absent)).hint(hint))

@@ -41,7 +41,10 @@ pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, Failur
     new.try_for_each(|label| check_spread(picture, label))?;
     let moves = (settings.replicas, &settings.require) != (now.replicas, &now.require);
     let says = match settings.replicas {
-        more if more >= now.replicas => settings.to_string(),
+        same if same == now.replicas => settings.to_string(),
+        more if more > now.replicas => {
+            format!("{settings}: the leaders of ranges add those that are missing")
+        }
         1 => format!("{settings}: all other replicas are deleted, and the loss of any disk then loses data"),
         _ => format!("{settings}: the other replicas are deleted"),
     };
