@@ -212,6 +212,12 @@ impl Pace {
         }
     }
 
+    /// The group's clock was set forward to that of a neighbour that it absorbed. That says nothing of who gives its time.
+    pub fn advance(&mut self, clock: Stamp, now: Instant) {
+        self.clock = self.clock.max(signed(clock));
+        self.time.ahead = self.time.ahead.max(shown_ahead(now, clock));
+    }
+
     fn hear(&mut self, ahead: i64, now: i64) {
         let goes_on = |Heard { first, .. }: &Heard| {
             (self.time.ahead - first.ahead).abs() <= LATE_MAX + (now - first.since) / SLEW
@@ -459,6 +465,16 @@ mod tests {
             ..node
         };
         assert_passed((0, 0), (2000, another.lead(2000)));
+    }
+
+    #[test]
+    fn a_merge_does_not_set_a_time_right_that_is_behind() {
+        let mut node = Node::new(-HOUR);
+        let before = node.lead(0);
+        node.wall.believe(at(1), TRUE, 5000);
+        node.wrong = 0;
+        node.pace.advance(Stamp((TRUE + before + 500) as u64), at(10));
+        assert_passed((0, before), (5000, node.lead(5000)));
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl Local {
             // Time goes on from the neighbour's clock, or it would stand until this one has caught up.
             Some(Neighbour::Absorbed(_)) if clock > self.clock => {
                 self.clock = clock;
-                lock(&self.pace).applied(clock, now);
+                lock(&self.pace).advance(clock, now);
             }
             Some(Neighbour::Absorbed(_)) | None => {}
         }
