@@ -82,7 +82,12 @@ impl Splitter {
         let mut report = SplitReport::default();
         let mut left = keys;
         while let Some(key) = left.first().cloned() {
-            let range = self.locate(&key, order.until).await?;
+            let mut range = self.locate(&key, order.until).await?;
+            if range.start == key {
+                // Nothing would be proposed that could show that this border was merged away a moment ago.
+                self.visit(&key, order.until).await?;
+                range = self.locate(&key, order.until).await?;
+            }
             check_range(&order, &range, &key)?;
             let mut here: Vec<Bytes> = left
                 .iter()
@@ -173,15 +178,18 @@ impl Splitter {
                 return Ok(range);
             }
             drop(routes);
-            // Whoever serves the key answers, and on the way this node learns who that is.
-            let query = Query::Exists {
-                keys: vec![Slice(key)],
-            }
-            .encode();
-            self.ask(Target::Key(key.clone()), Kind::Read, query, until)
-                .await?;
+            self.visit(key, until).await?;
             pause(until, &"nobody serves the key").await?;
         }
+    }
+
+    /// Whoever serves the key answers, and on the way this node learns who that is.
+    async fn visit(&self, key: &Bytes, until: Instant) -> Outcomes<()> {
+        let keys = vec![Slice(key)];
+        let query = Query::Exists { keys }.encode();
+        self.ask(Target::Key(key.clone()), Kind::Read, query, until)
+            .await?;
+        Ok(())
     }
 
     /// The ids of new groups and their replicas. Those of this node may be used up while the meta group has no quorum.
