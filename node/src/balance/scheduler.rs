@@ -8,11 +8,11 @@ use super::plan::{Blocked, plan};
 use super::{orders, words};
 use crate::cluster::clocks::wall_clock;
 use crate::meta::{
-    Command, Ending, Failed, JournalKind, MetaClient, NodeState, Operation, OperationKind, Refused, Settings,
+    Command, Ending, Failed, JournalKind, MetaClient, NodeState, Operation, OperationKind, Planned, Refused,
 };
 use crate::view::View;
 use multiraft::{GroupId, NodeId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
@@ -25,7 +25,7 @@ const STUCK: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(30);
 /// How long it is remembered that a range was moved.
 const HOUR: Duration = Duration::from_secs(3600);
-/// How long it is remembered that a range was repaired, or blocked.
+/// How long it is remembered that a range's repair failed, or was blocked.
 const LATELY: Duration = Duration::from_secs(600);
 /// A new leader of the meta group has measured for so long before it balances ranges that are in use.
 const MEASURING: Duration = Duration::from_secs(10);
@@ -54,8 +54,10 @@ pub struct Begun {
     moves: BTreeMap<u64, VecDeque<Instant>>,
     /// When anything was begun to balance.
     last: BTreeMap<u64, Instant>,
-    /// How many repairs were begun lately, and when the range was last seen busy.
-    repairs: BTreeMap<u64, (u32, Instant)>,
+    /// Repairs that were not seen to end yet, by operation.
+    repairs: BTreeMap<u64, Planned>,
+    /// How many repairs failed lately, and when the last one did.
+    failures: BTreeMap<u64, (u32, Instant)>,
     /// When it was last seen blocked: the journal has that.
     blocked: BTreeMap<u64, Instant>,
     /// Since when the map has no replica on a node that leaves, by node.
@@ -70,7 +72,7 @@ impl Begun {
             !times.is_empty()
         });
         self.last.retain(|_, time| now - *time < PAUSE);
-        self.repairs.retain(|_, (_, time)| now - *time < LATELY);
+        self.failures.retain(|_, (_, time)| now - *time < LATELY);
         self.blocked.retain(|_, time| now - *time < LATELY);
     }
 
@@ -79,20 +81,34 @@ impl Begun {
         moves.map(|(range, times)| (*range, times.len() as u32)).collect()
     }
 
-    /// Marks ranges that are left alone, before the plan is made: they must not use up its limits. Repairs that come again and again
-    /// have failed, and each waits twice as long.
-    fn mark(&mut self, picture: &mut Picture, now: Instant) {
-        for operation in &picture.running {
-            let repairs = self.repairs.entry(operation.planned.group.0);
-            repairs.and_modify(|(_, seen)| *seen = now);
+    /// A repair has failed if it is over, and the map does not show what it was to do.
+    fn count_failures(&mut self, picture: &Picture, now: Instant) {
+        let running: BTreeSet<u64> = picture.running.iter().map(|operation| operation.id).collect();
+        let (going_on, over) = std::mem::take(&mut self.repairs)
+            .into_iter()
+            .partition(|(id, _)| running.contains(id));
+        self.repairs = going_on;
+        for planned in BTreeMap::into_values(over) {
+            let range = picture.ranges.get(&planned.group.0);
+            let has = |node: NodeId| range.is_some_and(|range| range.homes.contains(&node.0));
+            if planned.kind.changes(planned.node).1.is_some_and(has) {
+                let (count, time) = self.failures.entry(planned.group.0).or_insert((0, now));
+                (*count, *time) = (*count + 1, now);
+            }
         }
+    }
+
+    /// Marks ranges that are left alone, before the plan is made: they must not use up its limits. After each repair that failed the next
+    /// one waits twice as long.
+    fn mark(&mut self, picture: &mut Picture, now: Instant) {
+        self.count_failures(picture, now);
         for (id, range) in &mut picture.ranges {
             let moves = self.moves.get(id).map_or(0, VecDeque::len);
             range.moves = range.moves.max(moves as u32);
             let waits = |(count, seen): &(u32, Instant)| {
                 now - *seen < PAUSE.min(Duration::from_secs(2_u64.saturating_pow(count - 1) - 1))
             };
-            if self.repairs.get(id).is_some_and(waits) {
+            if self.failures.get(id).is_some_and(waits) {
                 range.rest = Rest::FromAll;
             } else if self.last.contains_key(id) {
                 range.rest = Rest::FromBalancing;
@@ -205,11 +221,7 @@ impl Planner {
         begun.mark(&mut picture, now);
         if picture.settings.ranges == 0 {
             let ranges = u32::try_from(count(&picture)).unwrap_or(u32::MAX);
-            let counted = Settings {
-                ranges,
-                ..picture.settings.clone()
-            };
-            self.client.order(&Command::Configure(counted)).await?;
+            self.client.order(&Command::CountRanges(ranges)).await?;
         }
         let mut plan = plan(&picture);
         for entry in begun.newly_blocked(&plan.blocked, now) {
@@ -224,17 +236,14 @@ impl Planner {
             if balances && begun.last.contains_key(&group.0) {
                 continue;
             }
-            match self.client.begin(planned).await {
+            match self.client.begin(planned.clone()).await {
                 Ok(_) if balances => {
                     begun.last.insert(group.0, now);
                     if let OperationKind::MoveReplica { .. } = kind {
                         begun.moves.entry(group.0).or_default().push_back(now);
                     }
                 }
-                Ok(_) => {
-                    let (count, seen) = begun.repairs.entry(group.0).or_insert((0, now));
-                    (*count, *seen) = (*count + 1, now); // it may fail before the next round sees it
-                }
+                Ok(id) => drop(begun.repairs.insert(id, planned)),
                 // The map has changed since, or will: the next look plans anew.
                 Err(Failed::Refused(Refused::Busy { .. } | Refused::Stale { .. } | Refused::Unfit(_))) => {}
                 Err(why) => return Err(why),

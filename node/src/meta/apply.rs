@@ -89,6 +89,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             Command::SetNode { node, state, reason } => self.set_node(node, state, reason),
             Command::Label { node, labels } => self.label(node, labels),
             Command::Configure(settings) => self.configure(settings),
+            Command::CountRanges(ranges) => self.count_ranges(ranges),
             Command::Decline { kind, inputs, reason } => {
                 check_text(&inputs)?;
                 check_text(&reason)?;

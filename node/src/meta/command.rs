@@ -113,6 +113,8 @@ pub enum Command {
         /// Why not.
         reason: String,
     },
+    /// The cluster has so many ranges: `Settings::ranges`, unless that is set already. Answers `Done`.
+    CountRanges(u32),
 }
 
 /// A range as its leader reports it.
@@ -138,6 +140,7 @@ impl Command {
             | Command::Label { .. }
             | Command::Configure(_)
             | Command::Decline { .. }
+            | Command::CountRanges(_)
             | Command::Merged { .. } => true,
             _ => false,
         };

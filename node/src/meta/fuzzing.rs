@@ -172,6 +172,7 @@ fn commands() -> Vec<Command> {
             inputs: "node 3: decommission".to_owned(),
             reason: "too few nodes would be left".to_owned(),
         },
+        Command::CountRanges(16),
     ]
 }
 

@@ -140,4 +140,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         Ok(Answer::Done)
     }
+
+    /// Only this is set: an operator may have changed the rules since the scheduler read them.
+    pub(super) fn count_ranges(&mut self, ranges: u32) -> Outcome {
+        let settings = rows::settings(self.state);
+        if settings.ranges == 0 {
+            rows::put(
+                self.state,
+                rows::single(Table::Settings),
+                &Settings { ranges, ..settings },
+            );
+        }
+        Ok(Answer::Done)
+    }
 }

@@ -36,7 +36,7 @@ fn ranges_that_rest_leave_the_limits_to_others() {
 fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
     let waits = |count| {
         let (mut begun, start) = (Begun::default(), Instant::now());
-        begun.repairs.insert(2, (count, start));
+        begun.failures.insert(2, (count, start));
         (0..100).find(|seconds| {
             let mut picture = four(1);
             picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
@@ -45,6 +45,22 @@ fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
         })
     };
     assert_eq!([1, 2, 4, 99].map(waits), [0, 1, 7, 30].map(Some));
+}
+
+#[test]
+fn repairs_that_succeed_hold_up_no_other() {
+    let (mut picture, mut begun) = (four(1), Begun::default());
+    picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
+    let repair = plan(&picture).steps.remove(0);
+    let (_, healed, _) = crate::balance::forecast(&picture, 1);
+    for (after, failures) in [(&healed, None), (&picture, Some(1))] {
+        begun.repairs.insert(7, repair.clone());
+        begun.count_failures(after, Instant::now());
+        assert_eq!(
+            begun.failures.get(&repair.group.0).map(|(count, _)| *count),
+            failures
+        );
+    }
 }
 
 #[test]

@@ -290,3 +290,17 @@ fn what_was_declined_elsewhere_stands_in_the_journal() {
             .any(|entry| !entry.granted && entry.reason == "node 2 is down")
     );
 }
+
+#[test]
+fn the_count_of_ranges_is_taken_once_and_changes_no_rule() {
+    let mut rows = founded();
+    let paused = Settings {
+        is_paused: true,
+        ..Settings::default()
+    };
+    apply(&mut rows, 30, &Command::Configure(paused.clone()));
+    for ranges in [16, 99] {
+        assert_eq!(apply(&mut rows, 30, &Command::CountRanges(ranges)), Answer::Done);
+    }
+    assert_eq!(rows::settings(&rows), Settings { ranges: 16, ..paused });
+}
