@@ -168,6 +168,10 @@ fn settings_lines(settings: &Settings) -> Vec<String> {
         format!("spread     {}", or_none(settings.spread.clone())),
         format!("require    {}", or_none(require.collect())),
         format!("balancing  {balancing}"),
+        format!(
+            "merging    while there are more than {} ranges, and 8 for each node",
+            settings.ranges
+        ),
     ]
 }
 

@@ -6,7 +6,7 @@ use super::output::{self, Format};
 use crate::balance::orders::{Order, Wish, named};
 use crate::balance::{Picture, plan};
 use crate::exit::{Code, Failure};
-use crate::meta::NodeState;
+use crate::meta::{NodeState, OperationKind};
 use crate::options::values;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
@@ -153,9 +153,14 @@ async fn begin(
 /// What a node has that it is to lose, in words; None: nothing.
 fn left(picture: &Picture, id: u64, wish: Wish) -> Result<Option<String>, Failure> {
     let ranges = picture.ranges.iter();
+    // Whoever hands a range over to it may not have heard yet that it should not.
+    let is_coming = |range: u64| {
+        let mut planned = picture.running.iter().map(|operation| &operation.planned);
+        planned.any(|it| (it.kind, it.group.0, it.node.0) == (OperationKind::TransferLeader, range, id))
+    };
     let led: Vec<u64> = ranges
         .clone()
-        .filter(|(_, range)| range.leader == Some(id))
+        .filter(|(number, range)| range.leader == Some(id) || is_coming(**number))
         .map(|(range, _)| *range)
         .collect();
     let held: Vec<u64> = ranges
