@@ -106,12 +106,11 @@ fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
         .iter()
         .find(|node| node.id != wrong.id)
         .expect("three nodes");
-    let told = ask_node(cluster.dir.path(), other, &["status"]);
-    let told = String::from_utf8_lossy(&told.stdout);
-    assert!(
-        told.contains(&format!("WRONG: node {} is 3", wrong.id)) && told.contains(" s behind"), // 3600, or a little less
-        "{told}"
-    );
+    wait_until("the others know, too", || {
+        let told = ask_node(cluster.dir.path(), other, &["status"]);
+        let told = String::from_utf8_lossy(&told.stdout);
+        told.contains(&format!("WRONG: node {} is 3", wrong.id)) && told.contains(" s behind") // 3600, or a little less
+    });
     for key in &keys {
         let left: u64 = ask(&mut redis, &format!("TTL {key}"));
         let passed = begun.elapsed().as_secs();

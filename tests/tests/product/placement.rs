@@ -24,10 +24,11 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String
     Ok(found["items"].as_array().expect("a list").clone())
 }
 
-/// Gives an order. Right after a start nodes have not heard each other, and refuse to move anything.
+/// Gives an order. Right after a start nodes have not heard each other, and refuse to move anything; and a range in which the
+/// scheduler has begun something takes no other order until that is over.
 fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let mut said = said(cluster, node, line);
-    while matches!(&said, Err(why) if why.contains("were heard lately")) {
+    while matches!(&said, Err(why) if why.contains("were heard lately") || why.contains("is under way in")) {
         std::thread::sleep(Duration::from_millis(200)); // pace: heartbeats come once a second
         said = self::said(cluster, node, line);
     }
@@ -136,8 +137,13 @@ fn a_node_leaves_for_good_when_its_replicas_are_elsewhere() {
     let counter = Counter::start(&cluster.nodes[0]);
     let why = order(&cluster, 0, "node decommission 9").expect_err("there is none");
     assert!(why.contains("there is no node 9"), "{why}");
+    wait_until("all nodes that must take its replicas were heard", || {
+        said(&cluster, 0, "node decommission 2 --dry-run").is_ok()
+    });
     order(&cluster, 0, "node decommission 2 --wait=60s").expect("it leaves");
-    assert!(homes(&cluster, 0).values().all(|(nodes, _)| !nodes.contains(&2)));
+    wait_until("no range names it", || {
+        homes(&cluster, 0).values().all(|(nodes, _)| !nodes.contains(&2))
+    });
     let (rounds, _) = counter.finish();
     assert!(rounds > 10, "{rounds} rounds");
     assert!(cluster.nodes[1].stop().success());
@@ -172,7 +178,9 @@ fn leaders_spread_again_after_a_rolling_restart_and_a_drained_node_has_none() {
     let is_even = |cluster: &Cluster| (1..=3).all(|node| matches!(leads(cluster, node), Some(2..=4)));
     wait_until("each node leads about as many", || is_even(&cluster));
     order(&cluster, 0, "node drain 2 --wait=60s").expect("it hands over");
-    assert_eq!(leads(&cluster, 2), Some(0));
+    wait_until("the node that is asked knows, too", || {
+        leads(&cluster, 2) == Some(0)
+    });
     let why = order(&cluster, 0, "node drain 3").expect_err("one at a time");
     assert!(why.contains("majority"), "{why}");
     order(&cluster, 0, "node undrain 2").expect("it may lead again");
@@ -183,17 +191,13 @@ fn leaders_spread_again_after_a_rolling_restart_and_a_drained_node_has_none() {
 fn neighbours_merge_while_they_are_written_to() {
     let cluster = Cluster::start(3, RANGES, &[]);
     let counters: Vec<Counter> = cluster.nodes.iter().map(Counter::start).collect();
-    // A range has one operation at a time.
-    order(&cluster, 0, "balance pause").expect("nothing else is begun");
-    wait_until("nothing else is under way", || {
-        let operations = said(&cluster, 0, "ops ls");
-        operations.is_ok_and(|all| all.iter().all(|operation| operation["state"] != "running"))
-    });
     let ids: Vec<u64> = homes(&cluster, 0).into_keys().collect();
     for id in ids.iter().step_by(2) {
         order(&cluster, 1, &format!("range merge {id} --wait=60s")).expect("it merges");
     }
-    assert_eq!(homes(&cluster, 1).len(), RANGES / 2);
+    wait_until("half of the ranges are left", || {
+        homes(&cluster, 2).len() == RANGES / 2
+    });
     for id in ids.iter().step_by(2) {
         order(&cluster, 2, &format!("range split {id} --parts 2")).expect("it splits again");
     }

@@ -231,10 +231,13 @@ fn only_ranges_that_lost_their_majority_are_touched() {
     let dir = cluster.dir.path().to_owned();
     order(&cluster, "balance pause");
     write(&cluster.nodes[0], 1);
-    wait_until("every replica has everything", || {
-        have_voters(&cluster, RANGES, 3)
+    let mut before = Vec::new();
+    wait_until("nothing moves, and every replica has everything", || {
+        let is_over = |operation: &Value| operation["state"] != "running";
+        let is_quiet = items(&cluster, "ops ls").iter().all(is_over) && have_voters(&cluster, RANGES, 3);
+        before = leaders(&cluster);
+        is_quiet && before.len() == RANGES
     });
-    let before = leaders(&cluster);
     let homes = |leader: &Value| -> Vec<u64> {
         let members = leader["members"].as_array().expect("a leader knows them").iter();
         members.filter_map(|member| member["node"].as_u64()).collect()

@@ -1,7 +1,7 @@
 //! A loaded cluster splits by itself: ranges that grow too large, and ranges that are used too much where a key divides their
 //! load. The clients are real ones of Redis, and none of them is ever told of it.
 
-use flotilla_tests::cluster::{Cluster, Node, flotilla, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
 use redis::{Connection, RedisResult};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -100,6 +100,14 @@ fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
     found["items"].as_array().expect("a list").clone()
 }
 
+/// Leaders stay where splits put them.
+fn pause_balancing(cluster: &Cluster) {
+    wait_until("the meta group takes orders", || {
+        let told = ask(cluster.dir.path(), &cluster.nodes[0], &["balance", "pause"]);
+        told.status.success()
+    });
+}
+
 fn count(cluster: &Cluster, series: &str) -> f64 {
     cluster.nodes.iter().map(|node| node.metric(series)).sum()
 }
@@ -108,6 +116,7 @@ fn count(cluster: &Cluster, series: &str) -> f64 {
 fn a_loaded_cluster_splits_by_size_and_by_load_and_says_why_it_does_not() {
     let limits = ["--split-bytes", "1MiB", "--split-requests", "20"];
     let cluster = Cluster::start(3, RANGES, &limits);
+    pause_balancing(&cluster);
     let mut clients = Clients::new();
     let value = vec![b'v'; 1024];
     clients.start(&cluster.nodes[0], move |connection, number| {
@@ -162,6 +171,7 @@ fn leaders(cluster: &Cluster, keys: &str) -> BTreeSet<u64> {
 #[test]
 fn ordinary_keys_are_soon_led_by_all_nodes_of_a_new_cluster() {
     let cluster = Cluster::start(3, 16, &[]);
+    pause_balancing(&cluster);
     let address = format!("redis://127.0.0.1:{}/", cluster.nodes[0].resp_port);
     let mut connection = redis::Client::open(address).unwrap().get_connection().unwrap();
     let mut write = |kinds: &[&str]| {
