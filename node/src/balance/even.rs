@@ -21,7 +21,13 @@ pub(super) fn replicas(board: &mut Board<'_>, plan: &mut Plan) {
     let load = |node: &Site<'_>| node.replicas;
     let average = board.average(|node| node.may_take, load);
     let mut stuck = vec![false; board.ranges.len()];
-    let (mut held, mut done) = (None, vec![false; board.nodes.len()]);
+    // A node whose disk is full is the first that needs relief.
+    let gives =
+        |site: &Site<'_>| site.may_lead || (site.is_live && site.flaw.is_none() && site.node.is_full());
+    let (mut held, mut done) = (
+        None,
+        board.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>(),
+    );
     while board.moves < MOVES_MAX {
         let takers = takers(board);
         let Some(least) = takers.iter().map(|takers| takers.least).reduce(Weight::least) else {
@@ -56,7 +62,10 @@ pub(super) fn leaders(board: &mut Board<'_>, plan: &mut Plan) {
     let average = board.average(|node| node.may_lead, load);
     let nodes = 0..board.nodes.len();
     let nodes: Vec<usize> = nodes.filter(|node| board.nodes[*node].may_lead).collect();
-    let (mut led, mut done) = (None, vec![false; board.nodes.len()]);
+    let (mut led, mut done) = (
+        None,
+        board.nodes.iter().map(|site| !site.may_lead).collect::<Vec<_>>(),
+    );
     while board.transfers < TRANSFERS_MAX {
         let least = least(board, nodes.iter(), load);
         let Some(from) = next(board, &done, (&least, &average), load) else {
@@ -82,7 +91,7 @@ fn next(
     (least, average): (&Weight, &Weight),
     load: fn(&Site<'_>) -> Load,
 ) -> Option<usize> {
-    let nodes = (0..board.nodes.len()).filter(|node| board.nodes[*node].may_lead && !done[*node]);
+    let nodes = (0..board.nodes.len()).filter(|node| !done[*node]);
     let givers = nodes.filter(|node| is_ahead(&load(&board.nodes[*node]).weight, least, average));
     givers.max_by_key(|node| (load(&board.nodes[*node]).weight.total(), Reverse(*node)))
 }

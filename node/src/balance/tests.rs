@@ -7,6 +7,7 @@ use super::picture::{Health, Node, Picture, Range};
 use super::plan::{Plan, plan, wanted};
 use super::properties::check;
 use super::{explain_node, explain_range, forecast};
+use crate::cluster::fitness::{Fault, described};
 use crate::cluster::usage::{Usage, Used};
 use crate::meta::{NodeState, Operation, OperationKind, OperationState, Planned};
 use multiraft::{GroupId, NodeId};
@@ -562,4 +563,13 @@ fn moves_of_all_who_led_the_meta_group_count_together_and_roles_are_known() {
         (found.moves, &found.learners[..], &found.barred[..]),
         (3, &[3][..], &[2][..])
     );
+}
+
+#[test]
+fn a_node_that_joins_relieves_one_whose_disk_is_full() {
+    let mut picture = with_equal(cluster(&["a"; 4]), 16);
+    node(&mut picture, 3).unfit = described(Fault::FullDisk as u8);
+    let (_, end, _) = forecast(&picture, 1000);
+    let held = end.ranges.values().filter(|range| range.homes.contains(&3));
+    assert!(held.count() <= 13);
 }
