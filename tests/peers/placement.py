@@ -14,19 +14,21 @@ from budget import TICKS, Cluster, cpu
 from idle import groups
 from splits import flags
 
-VALUE_BYTES = 1000
+# Clients use the first keys, with small values; the others hold the data.
+USED_KEYS, USED_BYTES, STOCK_BYTES = 10_000, 256, 10_000
 # Clients' latency is taken in pieces of so many seconds.
 PIECE = 5
 
 
-def bench(cluster, keys, *options):
-    command = [cluster.binary, "bench", "--keys", str(keys), "--value-size", str(VALUE_BYTES), *options, *flags(cluster)]
+def bench(cluster, keys, size, *options):
+    command = [cluster.binary, "bench", "--keys", str(keys), "--value-size", str(size), *options, *flags(cluster)]
     return json.loads(subprocess.run(command, stdout=subprocess.PIPE).stdout)["items"][0]
 
 
-def piece(cluster, keys, rate):
+def piece(cluster, rate):
     """p99 of puts and of gets in milliseconds, and errors, at a fixed rate."""
-    report = bench(cluster, keys, "--mix", "put=50,get=50", "--rate", str(rate), "--duration", f"{PIECE}s", "--warmup", "200ms")
+    report = bench(cluster, USED_KEYS, USED_BYTES, "--mix", "put=50,get=50", "--rate", str(rate), "--duration", f"{PIECE}s",
+                   "--warmup", "200ms")
     return *(report["latencyMicros"][op]["p99"] / 1e3 for op in ("put", "get")), sum(report["errors"].values())
 
 
@@ -39,6 +41,17 @@ def is_moving(cluster):
     command = [cluster.binary, "ops", "ls", *flags(cluster)]
     operations = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)["items"]
     return any(operation["state"] == "running" for operation in operations)
+
+
+def wait_for_the_disk(cluster):
+    """Until the last checkpoints of a load are written: the nodes write nothing for two seconds."""
+    def written():
+        return sum(int(line.split()[1]) for node in cluster.nodes for line in open(f"/proc/{node.pid}/io") if line.startswith("wchar"))
+    before = -10 ** 6
+    while (now := written()) - before >= 10 ** 6:
+        before = now
+        time.sleep(2)
+    os.sync()
 
 
 def led_again(cluster, ranges):
@@ -55,16 +68,18 @@ def led_again(cluster, ranges):
 
 
 def measure_grow(cluster, arguments):
-    keys = arguments.megabytes * 10 ** 6 // VALUE_BYTES
-    bench(cluster, keys, "--prefill", "--op", "get", "--duration", "1s", "--warmup", "0s")
-    time.sleep(arguments.seconds)  # for the last checkpoints
-    quiet = [piece(cluster, keys, arguments.rate) for _ in range(max(3, arguments.seconds // PIECE))]
+    keys = USED_KEYS + arguments.megabytes * 10 ** 6 // STOCK_BYTES
+    bench(cluster, keys, STOCK_BYTES, "--prefill", "--op", "get", "--duration", "1s", "--warmup", "0s")
+    bench(cluster, USED_KEYS, USED_BYTES, "--prefill", "--op", "get", "--duration", "1s", "--warmup", "0s")
+    wait_for_the_disk(cluster)
+    quiet = [piece(cluster, arguments.rate) for _ in range(max(3, arguments.seconds // PIECE))]
     started, busy, had = time.time(), [], 0
     cluster.start("--join", "127.0.0.1:7600")
     cluster.wait_ready(3)
     while True:
-        seen, took = piece(cluster, keys, arguments.rate), time.time() - started - PIECE
-        if 0 < had == replicas(3) and not is_moving(cluster):
+        seen, took = piece(cluster, arguments.rate), time.time() - started - PIECE
+        # Its share is three quarters; the scheduler stops a little short of that.
+        if arguments.ranges * 0.6 < had == replicas(3) and not is_moving(cluster):
             break
         if took > 1800:
             sys.exit("replicas still move half an hour later")
