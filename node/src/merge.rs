@@ -16,7 +16,8 @@
 //! the replicas may live on other nodes and workers, and a restart replays them like any write. TiKV and CockroachDB merge large ranges,
 //! too, and first move their replicas to the same nodes for that. Then no row is copied, but every replica of the right range must have
 //! applied the freeze before the left one absorbs it: one node that is down holds up the merge, and the keys with it. Here a majority of
-//! each range is enough, and the price is [`MERGED_BYTES_MAX`].
+//! each range is enough, and the price is [`MERGED_BYTES_MAX`]. A replica that lags may then absorb keys of which its node has a newer
+//! range already, by a snapshot. Each has its own rows, and the overlap ends when it comes to the split that made the newer one.
 
 use crate::encoding::{decode, encode};
 use crate::kv::Slice;

@@ -50,6 +50,8 @@ pub(super) struct Ranges {
     frozen: BTreeMap<GroupId, GroupId>,
     /// Groups that were merged away, and who took their keys.
     over: BTreeMap<GroupId, GroupId>,
+    /// The keys that they had.
+    given: Vec<Range>,
     /// Since the last look.
     absorbed: Vec<GroupId>,
     /// Up to which entry the merges of each group are known.
@@ -73,6 +75,7 @@ impl Ranges {
             announced: BTreeMap::new(),
             frozen: BTreeMap::new(),
             over: BTreeMap::new(),
+            given: Vec::new(),
             absorbed: Vec::new(),
             merged: BTreeMap::new(),
             thawed: 0,
@@ -187,9 +190,11 @@ impl Ranges {
             format!("{before:?} became {range:?} by {id}, and took {taken:?}")
         })?;
         let right = taken[0].group;
+        let had = Arc::new(RangeDescriptor::clone(&taken[0]));
         self.frozen.remove(&right);
         self.latest.remove(&right);
         self.over.insert(right, group);
+        self.given.push(had);
         self.absorbed.push(right);
         self.advance(group, id.index, range);
         Ok(())
@@ -308,7 +313,15 @@ impl Ranges {
         let held = held.map(|(_, range)| range);
         let mut held: Vec<&Range> = held.filter(|range| !range.span().is_empty()).collect();
         held.sort_by(|one, other| one.start.cmp(&other.start));
-        let mut pairs = held.windows(2);
+        // A replica that lags may absorb keys of which its node has a newer range already, until it comes to the split that made that one.
+        let is_late = |pair: &&[&Range]| {
+            let were_merged = self
+                .given
+                .iter()
+                .any(|right| right.span().contains(&pair[1].start));
+            were_merged && pair[0].generation != pair[1].generation
+        };
+        let mut pairs = held.windows(2).filter(|pair| !is_late(pair));
         let overlaps = pairs.find(|pair| pair[0].end.as_ref().is_none_or(|end| *end > pair[1].start));
         require(overlaps.is_none(), NODE, || format!("{node}: {overlaps:?}"))
     }
