@@ -7,7 +7,7 @@ use super::repair::alternatives;
 use super::score::{PARTS, Place, Weight, gain, is_ahead, is_worth_it};
 use super::words;
 use crate::meta::OperationKind;
-use multiraft::NodeId;
+use multiraft::{GroupId, NodeId};
 use std::cmp::Reverse;
 
 /// A range that was moved so often within an hour stays: moving it does not help.
@@ -141,11 +141,13 @@ fn whole(board: &Board<'_>) -> Vec<Vec<usize>> {
     held
 }
 
-/// Ranges whose leader may change, by node that leads.
+/// Ranges whose leader may change, by node that leads. The meta group's stays: the scheduler runs there, and would forget for how long
+/// ranges have been cold.
 fn led_by(board: &Board<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); board.nodes.len()];
     for (at, placed) in board.ranges.iter().enumerate() {
-        let may_change = board.may_balance(at) && board.live(at) * 2 > placed.homes.len();
+        let has_majority = board.live(at) * 2 > placed.homes.len();
+        let may_change = board.may_balance(at) && has_majority && GroupId(placed.id) != GroupId::META;
         if let Some(leader) = placed.leader.filter(|_| may_change) {
             led[leader].push(at);
         }

@@ -573,3 +573,12 @@ fn a_node_that_joins_relieves_one_whose_disk_is_full() {
     let held = end.ranges.values().filter(|range| range.homes.contains(&3));
     assert!(held.count() <= 13);
 }
+
+#[test]
+fn the_scheduler_does_not_hand_its_own_work_over() {
+    let mut picture = with_equal(cluster(&["a"; 3]), 8);
+    picture.ranges.insert(1, picture.ranges[&2].clone());
+    let (steps, end, _) = forecast(&picture, 1000);
+    assert!(!steps.is_empty());
+    assert_eq!(end.ranges[&1].leader, Some(1));
+}
