@@ -141,6 +141,7 @@ fn a_node_leaves_for_good_when_its_replicas_are_elsewhere() {
         said(&cluster, 0, "node decommission 2 --dry-run").is_ok()
     });
     order(&cluster, 0, "node decommission 2 --wait=60s").expect("it leaves");
+    order(&cluster, 0, "node decommission 2 --wait=60s").expect("an order may be repeated");
     wait_until("no range names it", || {
         homes(&cluster, 0).values().all(|(nodes, _)| !nodes.contains(&2))
     });

@@ -13,6 +13,14 @@ use multiraft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, Failure> {
+    let has_left = picture
+        .nodes
+        .get(&id)
+        .is_some_and(|node| node.state == NodeState::Left);
+    if has_left && matches!(wish, Wish::Decommission | Wish::Replace) {
+        // An order may be repeated, also to wait for it.
+        return Ok(Decision::already(format!("node {id} has left already")));
+    }
     let state = known(picture, id)?.state;
     match wish {
         Wish::Drain => drain(picture, id, state),

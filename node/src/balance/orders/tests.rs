@@ -106,6 +106,10 @@ fn nodes_that_are_unknown_or_have_left_get_no_orders() {
             refused(wish(&picture, 9, order)),
             (Code::NotFound, "there is no node 9".to_owned())
         );
+        if matches!(order, Wish::Decommission | Wish::Replace) {
+            assert_eq!(wish(&picture, 4, order).expect("it is done").command, None);
+            continue;
+        }
         let (code, why) = refused(wish(&picture, 4, order));
         assert!(
             code == Code::Conflict && why.contains("has left the cluster for good"),
