@@ -242,6 +242,12 @@ impl WorkerState {
         memory.place(group, Arc::new(places));
     }
 
+    /// The entry that is being applied changes the group's descriptor, and is neither a split nor a change of members. Only a
+    /// checkpoint's row brings the new one to the disk: until then a clean stop keeps the log, so that the entry is applied again.
+    pub fn note_new_descriptor(&mut self, group: GroupId) {
+        self.part_with(group, &[]);
+    }
+
     fn part_with(&mut self, parent: GroupId, spans: &[Span]) {
         let mut memory = self.engine.memory(self.worker);
         let places = memory.places(parent).without(spans);

@@ -32,7 +32,7 @@ impl Local {
             self.pass(stamp, state);
         }
         let (group, rows) = (self.range.group, &mut self.rows(state));
-        let range = &mut self.range;
+        let (generation, range) = (self.range.generation, &mut self.range);
         let done = match group {
             GroupId::META => Err(Refused::Undecodable),
             _ => Merging { rows, range }.apply(entry.id.index.0, stamp, payload),
@@ -47,6 +47,9 @@ impl Local {
         self.publish(kv::outlook(rows));
         self.set_frozen(Frozen::load(rows));
         let clock = kv::clock(rows);
+        if self.range.generation != generation {
+            state.note_new_descriptor(group);
+        }
         match neighbour {
             Some(Neighbour::Comes(right)) => state.renew(group, &spans(&rows_of(right.span()))),
             Some(Neighbour::Declined(right)) => state.abandon(group, &spans(&rows_of(right.span()))),

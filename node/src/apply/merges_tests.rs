@@ -284,6 +284,21 @@ fn a_crash_in_the_middle_of_a_merge_loses_nothing() {
 }
 
 #[test]
+fn a_clean_stop_after_a_merge_keeps_the_new_bounds() {
+    let (mut played, _) = split();
+    let mut child = Child(1, 3000);
+    let (frozen, right, totals) = freeze(&mut child, &mut played, 2);
+    parent(&mut played, &begin(&right, frozen, 5, totals));
+    let parts = hand_over(&mut played, 5);
+    played.checkpoint();
+    parent(&mut played, &Merge::Absorb { attempt: 5, parts });
+    played.file.close();
+    let (mut played, _) = played.crash();
+    played.apply();
+    assert_eq!(get(&mut played, PARENT, KEYS - 1), Value::Integer(1));
+}
+
+#[test]
 fn a_frozen_range_is_frozen_after_a_restart() {
     let (mut played, _) = split();
     let mut child = Child(1, 3000);

@@ -46,7 +46,7 @@ pub(super) fn split_at(at: usize, generation: u64) -> Bytes {
 
 /// One node and its log, played like a worker does.
 pub(super) struct Played {
-    file: NodeFile,
+    pub(super) file: NodeFile,
     pub(super) machine: Machine,
     pub(super) log: Vec<Entry>,
     pub(super) applied: usize,

@@ -47,6 +47,11 @@ impl NodeFile {
         }
     }
 
+    /// Stops cleanly.
+    pub(super) fn close(&mut self) {
+        self.process.take().expect("a process runs").store.close();
+    }
+
     fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("a process runs")
     }
