@@ -773,7 +773,8 @@ This page is generated from the command table and from `tests/redis_exceptions.t
 
 ## Long reads and unread replies
 
-No read keeps the other requests of a range waiting for more than some milliseconds: what is longer takes several steps.
+A long read takes several steps, so that other requests of the range wait about 10 ms
+([figures](performance.md#pipelines-and-long-reads)).
 
 * `MGET` reads up to 1 MiB of values, of 2,048 keys at most, in one step; a key that is named several times is read once. A reply that takes
   several steps is of one moment, as far as its keys share a range: what was written meanwhile is read again. Keys that share a `{tag}`
