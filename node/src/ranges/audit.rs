@@ -123,7 +123,8 @@ impl Auditor {
         let interval = self.options.interval;
         let (ended, now) = (self.audits.ended(), wall_clock());
         let is_recent = |group: &GroupId| {
-            let ended = ended.get(group).map(|ended| now.saturating_sub(ended.at));
+            // An end that lies ahead was noted by a clock that has been set back since.
+            let ended = ended.get(group).map(|ended| now.abs_diff(ended.at));
             ended.is_some_and(|ago| Duration::from_millis(ago) < interval)
                 || begun.get(group).is_some_and(|begun| begun.elapsed() < interval)
         };
