@@ -70,7 +70,7 @@ pub enum Control {
     Remove {
         /// The group.
         group: GroupId,
-        /// The lowest id that may still live here.
+        /// The lowest id that may still live here. `u64::MAX`: the group is over, and its other replicas need not hear of it.
         lowest: ReplicaId,
     },
     /// The state of the replica here cannot be trusted: it does nothing any more, and its node keeps its disk space until it is

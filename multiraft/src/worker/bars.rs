@@ -31,6 +31,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return; // it ended meanwhile, or has no state, or gets another one
         }
         let barred = self.drop_group(id).expect("just seen");
+        self.break_off(barred.replica());
         self.machine.bar(id, barred.applied);
         let row = Some(barred.row(id, self.machine.descriptor(id)));
         let replica = barred.id;

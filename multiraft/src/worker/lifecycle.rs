@@ -458,6 +458,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let mut row = None;
         if let Some(ended) = self.drop_group(group) {
+            // A break disturbs every group that rests with this node, and a group that is over needs no other leader.
+            if lowest != ReplicaId(u64::MAX) {
+                self.break_off(ended.replica());
+            }
             row = self.last_row(group, &ended);
             self.counters.removed += 1;
             if ended.stateless.is_none() {
@@ -486,7 +490,6 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn drop_group(&mut self, id: GroupId) -> Option<Box<Group>> {
         let mut group = self.groups.swap_remove(&id)?;
         self.resting -= isize::from(group.is_counted_resting());
-        self.break_off(group.replica());
         self.busy.groups.retain(|busy| *busy != id);
         self.dirty.retain(|dirty| *dirty != id);
         self.lifecycle.stateless.remove(&id);

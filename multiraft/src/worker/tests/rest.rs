@@ -109,6 +109,20 @@ fn a_leader_that_is_ended_by_order_wakes_its_followers() {
 }
 
 #[test]
+fn the_end_of_a_whole_group_disturbs_no_other() {
+    let mut trio = at_rest();
+    let order = Control::Remove {
+        group: GROUP,
+        lowest: ReplicaId(u64::MAX),
+    };
+    trio.nodes[0].sender.push(Event::Control(order));
+    let touched = trio.counters(1).touched;
+    trio.pass(3 * SECOND);
+    assert_eq!(trio.resting(), [GROUPS - 1, GROUPS, GROUPS]);
+    assert_eq!(trio.counters(1).touched, touched);
+}
+
+#[test]
 fn nobody_rests_with_a_node_that_does_not() {
     let mut trio = Trio::with_options(1, options());
     trio.options.replica.rests = false;
