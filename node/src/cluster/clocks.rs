@@ -1,6 +1,9 @@
 //! Whether the wall clocks of the nodes agree. A deadline that is given as a date is as right as the clock of the node that leads
 //! the range. So a node whose clock is far from those of most others reports it, lets the others lead (`ranges/step_aside.rs`), and goes by
 //! their time meanwhile. Of two clocks nobody can say which one is right: the difference is reported, and nothing else is done.
+//!
+//! When most clocks are set at once, the nodes follow only after a while. A range's time never goes back: one that went an hour forward
+//! with them would stay ahead for days, and no clock could tell its next leader how much time has passed since its last entry.
 
 use crate::apply::Expiries;
 use crate::cluster::fitness::{Fault, Fitness};
@@ -24,7 +27,9 @@ use tokio::time::MissedTickBehavior;
 const WRONG_MS: i64 = 10_000;
 /// It is right again when it is as near as this.
 const RIGHT_MS: i64 = WRONG_MS / 2;
-/// In so many looks in a row.
+/// What most wall clocks were set to is believed when it has lasted so long.
+const LASTING: Duration = Duration::from_secs(60);
+/// A node changes its mind about its clock after so many looks in a row.
 const LOOKS: u32 = 3;
 /// How often the clocks are compared.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -55,6 +60,34 @@ pub(crate) struct Clocks {
     pub(crate) metrics: Arc<Metrics>,
     /// As of the last look.
     pub(crate) compared: Mutex<Compared>,
+    pub(crate) step: Mutex<Step>,
+}
+
+/// Since when most wall clocks show another time than most nodes go by.
+#[derive(Debug, Default)]
+pub(crate) struct Step(Option<Instant>);
+
+impl Step {
+    /// The time to go by: `shown` by the middle wall clock, or the one that most nodes have `kept`, if they agree on one.
+    fn believed(&mut self, shown: i64, kept: Option<i64>, now: Instant) -> i64 {
+        let Some(kept) = kept.filter(|kept| (kept - shown).abs() > RIGHT_MS) else {
+            self.0 = None;
+            return shown;
+        };
+        match now < *self.0.get_or_insert(now) + LASTING {
+            true => kept,
+            false => shown,
+        }
+    }
+}
+
+/// The middle one of three clocks or more, if most are like it.
+fn agreed(clocks: &BTreeMap<NodeId, i64>) -> Option<i64> {
+    let (middle, compared) = compare(clocks).filter(|_| clocks.len() > 2)?;
+    let mut verdicts = compared.into_values();
+    verdicts
+        .all(|(_, verdict)| verdict != ClockVerdict::Unclear)
+        .then_some(middle)
 }
 
 /// How far each clock is ahead of the middle one, in milliseconds, and what is to be thought of it.
@@ -167,20 +200,24 @@ impl Clocks {
         let (now, shown) = (self.clock.now(), self.clock.stamp());
         let wall = &self.expiries.wall;
         let mut clocks = BTreeMap::from([(self.node, shown_ahead(now, shown))]);
+        let mut times = BTreeMap::from([(self.node, wall.ahead(now, shown))]);
         for (&node, heard) in &*self.heartbeats.borrow() {
             let age = heard.asked.elapsed();
             if age < FRESH && heard.took < TOOK_MAX {
                 let then = now.0.saturating_sub((age - heard.took / 2).as_nanos() as u64);
                 let then = multiraft::Instant(then);
                 wall.hear(node, then, Stamp(heard.heartbeat.time));
+                times.insert(node, shown_ahead(then, Stamp(heard.heartbeat.time)));
                 clocks.insert(node, shown_ahead(then, Stamp(heard.heartbeat.clock)));
             }
         }
-        let (middle, compared) = compare(&clocks).expect("this node has a clock");
-        let (ahead_ms, verdict) = compared[&self.node];
-        if clocks.len() > 2 && verdict != ClockVerdict::Unclear {
-            wall.believe(now, middle, RIGHT_MS);
+        if let Some(middle) = agreed(&clocks) {
+            let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+            let believed = step.believed(middle, agreed(&times), Instant::now());
+            wall.believe(now, believed, RIGHT_MS);
         }
+        let (_, compared) = compare(&clocks).expect("this node has a clock");
+        let (ahead_ms, _) = compared[&self.node];
         self.metrics.clock.ahead.set(ahead_ms as f64 / 1000.0);
         let mut told = self.compared.lock().unwrap_or_else(PoisonError::into_inner);
         told.clone_from(&compared);
@@ -234,6 +271,25 @@ mod tests {
         assert_eq!(verdicts(&[-HOUR, 0, HOUR]), [Unclear; 3]);
         assert_eq!(verdicts(&[HOUR, 0, 1, HOUR]), [Unclear; 4]);
         assert_eq!(verdicts(&[HOUR, 0, 1, 2]), [Wrong, Right, Right, Right]);
+    }
+
+    #[test]
+    fn what_most_clocks_are_set_to_is_believed_when_it_lasts() {
+        const HOUR: i64 = 3_600_000;
+        let (mut step, begun) = (Step::default(), Instant::now());
+        assert_eq!(step.believed(HOUR, Some(0), begun), 0);
+        assert_eq!(step.believed(7, Some(0), begun + LASTING / 2), 7, "set back");
+        assert_eq!(
+            step.believed(HOUR, Some(0), begun + LASTING),
+            0,
+            "it begins again"
+        );
+        assert_eq!(step.believed(HOUR, Some(0), begun + 2 * LASTING), HOUR);
+        assert_eq!(
+            Step::default().believed(HOUR, None, begun),
+            HOUR,
+            "there is no other"
+        );
     }
 
     #[test]

@@ -123,9 +123,8 @@ impl Auditor {
         let interval = self.options.interval;
         let (ended, now) = (self.audits.ended(), wall_clock());
         let is_recent = |group: &GroupId| {
-            // An end that lies ahead was noted by a clock that has been set back since.
-            let ended = ended.get(group).map(|ended| now.abs_diff(ended.at));
-            ended.is_some_and(|ago| Duration::from_millis(ago) < interval)
+            let ended = ended.get(group);
+            ended.is_some_and(|ended| is_within(ended.at, now, interval))
                 || begun.get(group).is_some_and(|begun| begun.elapsed() < interval)
         };
         let has_several = |group: &GroupId| {
@@ -189,4 +188,16 @@ async fn ask(service: &Arc<dyn Service>, group: GroupId, payload: Bytes) -> Opti
         Some(Outcome::Answered(answer)) => Answer::decode(&answer),
         _ => None,
     }
+}
+
+/// Whether a wall clock showed `at` less than `interval` ago. A time that lies ahead was noted by a clock that has been set back since.
+fn is_within(at: u64, now: u64, interval: Duration) -> bool {
+    Duration::from_millis(now.abs_diff(at)) < interval
+}
+
+#[test]
+fn an_audit_that_ended_in_an_hour_is_not_recent() {
+    let (now, interval) = (1_700_000_000_000, Duration::from_secs(60));
+    assert!(is_within(now - 59_000, now, interval) && !is_within(now - 60_000, now, interval));
+    assert!(!is_within(now + 3_600_000, now, interval));
 }

@@ -669,6 +669,7 @@ impl Core {
             fitness: self.told.fitness.clone(),
             metrics: metrics.clone(),
             compared: std::sync::Mutex::default(),
+            step: std::sync::Mutex::default(),
         })
     }
 

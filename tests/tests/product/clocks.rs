@@ -1,7 +1,7 @@
 //! Real processes whose wall clocks are set: by a small library that is preloaded, so that only they see another time.
 
 use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask as ask_node, wait_until};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// In milliseconds.
 const HOUR: i64 = 3_600_000;
@@ -55,6 +55,25 @@ fn keys_live_as_long_as_they_were_told_while_the_clock_is_set_forward_and_back()
         (90..=101).contains(&(left + passed)),
         "{left} s are left after {passed}"
     );
+}
+
+#[test]
+fn no_range_stays_ahead_when_all_clocks_were_so_for_a_moment() {
+    let Some((cluster, clocks)) = start(3, 1, 0) else {
+        return;
+    };
+    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, Wrong::Clock, ahead));
+    let mut redis = connect(&cluster.nodes[0]);
+    for ahead in [0, HOUR] {
+        set(ahead);
+        std::thread::sleep(Duration::from_secs(3)); // pace: the nodes compare their clocks once a second
+        let () = ask(&mut redis, "SET key value");
+    }
+    set(0);
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+    let () = ask(&mut redis, &format!("SET key value EXAT {}", now + 100));
+    let left: i64 = ask(&mut redis, "TTL key");
+    assert!((80..=101).contains(&left), "{left} s are left");
 }
 
 #[test]
