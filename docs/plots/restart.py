@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws seconds from the start of a process until it is ready against the size of its data.
 
-The node file alone:
+The store alone:
 cargo run --release -p store-redb --example restart -- DIRECTORY 100 1024 10240 > restart.json
 docs/plots/restart.py restart.json > docs/plots/restart.svg
 

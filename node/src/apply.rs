@@ -1,4 +1,4 @@
-//! The replicated state machine of this node's worker: the key-value machine, and the meta group's, over the node file's
+//! The replicated state machine of this node's worker: the key-value machine, and the meta group's, over the store's
 //! state. It adds to them what they do not know: which keys a group serves, and what the metrics and the expiry of keys
 //! (`ranges/upkeep.rs`) want to know.
 

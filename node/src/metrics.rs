@@ -185,7 +185,7 @@ pub struct Ranges {
     pub indivisible: [Counter; Indivisible::NAMES.len()],
 }
 
-/// The node file.
+/// The store.
 #[derive(Debug)]
 pub struct Storage {
     /// One durable write of the log.
@@ -204,17 +204,17 @@ pub struct Storage {
     pub memtable_bytes: Gauge,
     /// Checkpoints made durable.
     pub checkpoints: Counter,
-    /// Bytes of redb's part of the node file.
+    /// Bytes of the state file.
     pub file_bytes: Gauge,
     /// Bytes free on the disk.
     pub free_bytes: Gauge,
-    /// Bytes that free pages of the node file add to them, as last counted.
+    /// Bytes that free pages of the state file add to them, as last counted.
     pub reusable_bytes: Gauge,
     /// Bytes of both that must be there for the state to grow.
     pub needed_bytes: Gauge,
     /// 0: enough space; 1 and 2: the state may not grow; 3: nothing can be written.
     pub space_shortage: Gauge,
-    /// Passes of the scrubber over the node file.
+    /// Passes of the scrubber over the store.
     pub scrub_passes: Counter,
     /// Bytes that the scrubber verified.
     pub scrub_bytes: Counter,
@@ -357,7 +357,7 @@ pub struct Metrics {
     pub raft: Raft,
     /// Ranges that this node splits.
     pub ranges: Ranges,
-    /// The node file.
+    /// The store.
     pub storage: Storage,
     /// Comparisons of replicas.
     pub audits: Audits,
@@ -677,12 +677,12 @@ impl Maker<'_> {
             checkpoints: self.counter("flotilla_storage_checkpoints_total", "Checkpoints made durable."),
             file_bytes: self.gauge(
                 "flotilla_storage_file_bytes",
-                "Bytes of the node file's data part, without the log ring.",
+                "Bytes of the state file.",
             ),
-            free_bytes: self.gauge("flotilla_storage_free_bytes", "Bytes free on the node file's disk."),
+            free_bytes: self.gauge("flotilla_storage_free_bytes", "Bytes free on the state file's disk."),
             reusable_bytes: self.gauge(
                 "flotilla_storage_reusable_bytes",
-                "Bytes in free pages of the node file. Counted only when the disk's free bytes do not suffice.",
+                "Bytes in free pages of the state file. Counted only when the disk's free bytes do not suffice.",
             ),
             needed_bytes: self.gauge(
                 "flotilla_storage_needed_bytes",
@@ -694,7 +694,7 @@ impl Maker<'_> {
             ),
             scrub_passes: self.counter(
                 "flotilla_storage_scrub_passes_total",
-                "Passes of the scrubber over the node file.",
+                "Passes of the scrubber over the store.",
             ),
             scrub_bytes: self.counter(
                 "flotilla_storage_scrub_bytes_total",

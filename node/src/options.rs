@@ -29,7 +29,7 @@ use transport_quic::Congestion;
 pub struct NodeOptions {
     /// This node; never 0.
     pub node_id: NodeId,
-    /// Directory of the node file; belongs to this node alone.
+    /// Directory of the state file; belongs to this node alone.
     pub data_dir: PathBuf,
     /// Addresses to listen on.
     pub listen: ListenOptions,
@@ -104,11 +104,13 @@ pub struct CertOptions {
 /// Sizes of the store, in bytes, and how it is scrubbed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageOptions {
-    /// The log ring, fixed at the first start.
+    /// Where the log lies; None: in the data directory.
+    pub log_dir: Option<PathBuf>,
+    /// The log ring.
     pub ring_bytes: u64,
     /// Applied writes in memory before a checkpoint starts.
     pub memtable_bytes: u64,
-    /// Page cache of the node file.
+    /// Page cache of the state file.
     pub cache_bytes: u64,
     /// Log of each range kept for nodes that lag; 0: everything.
     pub kept_log_bytes: u64,

@@ -3,6 +3,7 @@
 mod certificates;
 mod dev;
 pub(crate) mod disk;
+mod memory;
 mod node;
 mod open_files;
 mod ports;
@@ -49,6 +50,7 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     };
     let (listen, certs) = (plan.options.listen.clone(), plan.options.certs.clone());
     let (id, joins) = (plan.options.node_id, Joins::of(&plan.options)?);
+    memory::tell(&plan.options);
     let Some(node) = Node::start(plan, &|pause| signals.stop_within(pause))? else {
         tracing::info!(node = id.0, "stopped; it belongs to no cluster");
         return Ok(());

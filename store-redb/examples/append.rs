@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use store_redb::{ClusterId, Disk, FileDisk, Identity, Options, Store, WorkerState, WorkerStorage};
+use store_redb::{ClusterId, Disk, FileDisk, Files, Identity, Options, Store, WorkerState, WorkerStorage};
 
 const GROUPS: u64 = 1000;
 const VALUE_BYTES: usize = 256;
@@ -57,6 +57,11 @@ impl Rate {
     fn per_second(&self) -> f64 {
         self.operations as f64 / self.time.as_secs_f64()
     }
+}
+
+fn remove(path: &Path) {
+    let files = Files::beside(path);
+    let _ = [files.state, files.log].map(std::fs::remove_file);
 }
 
 /// What the disk can do.
@@ -122,7 +127,7 @@ struct Run {
 
 impl Run {
     fn open(path: &Path, batch: u64, is_applied: bool) -> Run {
-        let _ = std::fs::remove_file(path);
+        remove(path);
         let identity = Identity {
             cluster: ClusterId([1; 16]),
             node: NodeId(1),
@@ -308,6 +313,6 @@ impl Run {
         let started = Instant::now();
         let closed = store.close();
         println!("      clean stop: {closed:?} in {:?}", started.elapsed());
-        let _ = std::fs::remove_file(path);
+        remove(&path);
     }
 }

@@ -1,4 +1,4 @@
-//! How long a start takes after `kill -9`, with more and more data in the node file: from the start of a process until
+//! How long a start takes after `kill -9`, with more and more data in the store: from the start of a process until
 //! it has opened the file and applied again what no checkpoint held. Prints one line of JSON per size.
 //!
 //! `cargo run --release -p store-redb --example restart -- DIRECTORY MEGABYTES...`
@@ -15,7 +15,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
-use store_redb::{ClusterId, Identity, Opened, Options, Store, WorkerState, WorkerStorage};
+use store_redb::{ClusterId, Files, Identity, Opened, Options, Store, WorkerState, WorkerStorage};
 
 const GROUPS: u64 = 100;
 const VALUE_BYTES: usize = 1000;
@@ -37,7 +37,7 @@ fn main() {
 fn measure(directory: &Path, sizes: &[String]) {
     let path = directory.join("restart-node");
     for megabytes in sizes {
-        let _ = std::fs::remove_file(&path);
+        remove(&path);
         let (mut filler, mut said) = run(&["fill".into(), path.display().to_string(), megabytes.clone()]);
         assert!(line(&mut said).starts_with("filled"));
         filler.kill().expect("it runs until it is killed");
@@ -52,7 +52,12 @@ fn measure(directory: &Path, sizes: &[String]) {
             println!("{{\"megabytes\":{megabytes},\"seconds\":{seconds:.3},{found}}}");
         }
     }
-    let _ = std::fs::remove_file(&path);
+    remove(&path);
+}
+
+fn remove(path: &Path) {
+    let files = Files::beside(path);
+    let _ = [files.state, files.log].map(std::fs::remove_file);
 }
 
 fn run(arguments: &[String]) -> (Child, BufReader<ChildStdout>) {

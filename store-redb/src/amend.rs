@@ -2,12 +2,12 @@
 //! those of the committer, so a crash leaves all of it or nothing. What it says is the caller's business; as for any batch, a start
 //! must find it possible. `flotilla debug recover` gives groups that lost their majority new members in this way.
 
-use crate::disk::FileDisk;
+use crate::disk::Disks;
 use crate::engine::lock;
 use crate::error::OpenError;
-use crate::limits::{AMEND_RING_BYTES, LOG_AT};
-use crate::node_file::io_error;
-use crate::offline::{CACHE_BYTES, Offline};
+use crate::files::{self, Access, Files};
+use crate::limits::AMEND_RING_BYTES;
+use crate::offline::{CACHE_BYTES, Medium, Offline};
 use crate::options::{Identity, Options};
 use crate::recover::open_error;
 use crate::slot::Slot;
@@ -18,8 +18,6 @@ use crate::tables::{Base, Broken};
 use bytes::Bytes;
 use multiraft::{GroupId, LogBatch, ReplicaId, RestoredGroup};
 use std::collections::BTreeMap;
-use std::fs::{OpenOptions, TryLockError};
-use std::path::Path;
 use std::sync::Arc;
 
 /// Why no record was added. The log is as it was.
@@ -32,31 +30,29 @@ pub enum AmendError {
     #[error("the changes are longer than one record of the log")]
     TooLong,
     /// The ring holds too much that no checkpoint has.
-    #[error("the log is full: start this node, and stop it again, to make room")]
+    #[error("the log is full: start this node, and stop it after its next two checkpoints")]
     Full,
 }
 
 /// What a start would go by.
 impl Offline {
-    /// As [`Offline::open`], for [`Offline::amend`]: nobody else looks at the file meanwhile.
-    pub fn open_to_amend(path: &Path) -> Result<Offline, OpenError> {
-        let file = OpenOptions::new().read(true).write(true).open(path);
-        let file = file.map_err(|source| io_error(&format!("open {}", path.display()), source))?;
-        match file.try_lock() {
-            Ok(()) => Offline::open_on(Arc::new(FileDisk::new(file))),
-            Err(TryLockError::WouldBlock) => Err(OpenError::Locked(path.to_path_buf())),
-            Err(TryLockError::Error(source)) => Err(io_error(&format!("lock {}", path.display()), source)),
-        }
+    /// As [`Offline::open_files`], for [`Offline::amend`]: nobody else looks at the files meanwhile.
+    pub fn open_to_amend(files: &Files) -> Result<Offline, OpenError> {
+        drop(Offline::open_files(files)?); // it says what is missing, and makes nothing
+        Offline::open_medium(Medium::Two(Disks {
+            state: files::open(&files.find_state()?, Access::Write)?,
+            log: files::open(&files.log, Access::Write)?,
+        }))
     }
 
     /// Whose file it is.
     pub fn identity(&self) -> Identity {
-        self.engine.file.header().identity
+        self.engine.log.header().identity
     }
 
     /// As [`Opened::file_uuid`].
     pub fn file_uuid(&self) -> [u8; 16] {
-        self.engine.file.header().file_uuid
+        self.engine.log.header().file_uuid
     }
 
     /// As [`Store::last_record`].
@@ -119,17 +115,14 @@ impl Offline {
 
     pub(crate) fn amend_by(self, batch: &LogBatch, options: Options) -> Result<(), AmendError> {
         let identity = self.identity();
-        let Offline { disk, engine, .. } = self;
+        let Offline { medium, engine, .. } = self;
         drop(engine);
-        let length = disk
-            .bytes()
-            .map_err(|source| io_error("read the file's length", source))?;
-        let Opened { store, .. } = Store::open_on(disk, identity, options)?;
+        let Opened { store, .. } = match medium {
+            Medium::One(disk) => Store::open_on(disk, identity, options),
+            Medium::Two(disks) => Store::open_disks(&disks, identity, options),
+        }?;
         let written = store.engine.commit_whole(batch);
-        // A node that stopped cleanly gets its log region from its own next start, with the size that its options say.
-        if length <= LOG_AT {
-            store.close();
-        }
+        store.engine.close_files();
         written
     }
 }

@@ -1,16 +1,16 @@
 //! Checkpoints: one consistent cut of all workers goes to redb in one transaction, then the ring's tail advances.
 //! The tail follows one cut behind: entries get a whole interval to be truncated before they are copied to the cold
-//! table. Also the clean stop, which is a last checkpoint that empties the ring.
+//! table. Also the last checkpoint of a clean stop, which leaves the log as it is.
 
 use crate::codec::put_varint;
 use crate::engine::{Engine, lock};
 use crate::group_log::{LogIndex, Placed};
 use crate::header::{Position, Remembered};
-use crate::limits::{CUT_SHARE, SPACE_INTERVAL};
-use crate::memory::{Frozen, Memory};
-use crate::node_file::COMMITS;
+use crate::limits::{BRIEF_BYTES, BRIEF_ROWS, CUT_SHARE, SPACE_INTERVAL};
+use crate::memory::{Frozen, Memory, Size};
 use crate::slots::Chores;
 use crate::span::{Piece, Places};
+use crate::state_file::COMMITS;
 use crate::tables::{
     Base, Broken, CHUNKS, COLD, DATA, DataWriter, GROUPS, IDENTITY, IDENTITY_KEY, TOMBSTONES, cold_key,
     group_key, seal,
@@ -88,6 +88,13 @@ impl Engine {
         }
     }
 
+    /// The next turns begin a cut, and another one after it: that moves the tail to where the log ends now.
+    pub(crate) fn shorten_log(&self) {
+        let due = self.options.ring_bytes / CUT_SHARE;
+        self.log_bytes_since_cut.fetch_max(due, Ordering::Relaxed);
+        lock(&self.cuts).again = true;
+    }
+
     /// Completions without rows: the workers' next turn asks `cut_wanted`.
     fn wake_workers(&self, except: Option<usize>) {
         for worker in (0..self.options.workers).filter(|worker| Some(*worker) != except) {
@@ -147,7 +154,9 @@ impl Engine {
         };
         self.log_bytes_since_cut.store(0, Ordering::Relaxed);
         let mut chores = self.take_chores();
-        self.store(&plan, &frozen, &mut chores);
+        if !self.store(&plan, &frozen, &mut chores) {
+            return false; // the cut stays running: the index takes its plan for written, so none may follow
+        }
         self.advance_tail(&plan);
         self.finish_chores(chores);
         for (worker, rows) in rows.into_iter().enumerate() {
@@ -194,10 +203,12 @@ impl Engine {
             .collect()
     }
 
-    /// Makes the plan and the frozen data durable, and lets reads see them there.
-    fn store(&self, plan: &Plan, frozen: &[Arc<Frozen>], chores: &mut Chores) {
-        if let Err(broken) = self.commit_checkpoint(plan, frozen, chores) {
-            self.broken("write a checkpoint", broken);
+    /// Makes the plan and the frozen data durable, and lets reads see them there. False: a stop did not wait for it.
+    fn store(&self, plan: &Plan, frozen: &[Arc<Frozen>], chores: &mut Chores) -> bool {
+        match self.commit_checkpoint(plan, frozen, chores) {
+            Ok(true) => {}
+            Ok(false) => return false,
+            Err(broken) => self.broken("write a checkpoint", broken),
         }
         self.read_newest(|memory, base| {
             memory.base = Some(base);
@@ -205,6 +216,12 @@ impl Engine {
             self.memtable_stored(frozen.map(|frozen| frozen.table.size).unwrap_or_default());
         });
         self.counters.checkpoints.fetch_add(1, Ordering::Relaxed);
+        true
+    }
+
+    /// Whether the store stops, and a checkpoint of this size takes too long for it.
+    fn is_too_long(&self, size: Size) -> bool {
+        self.is_hurried.load(Ordering::Relaxed) && (size.entries > BRIEF_ROWS || size.bytes > BRIEF_BYTES)
     }
 
     /// Every worker's reads see what was committed last: `switch` changes the base, and what goes with it.
@@ -229,29 +246,60 @@ impl Engine {
         Ok(transaction)
     }
 
+    /// Commits a transaction of `begin_write`, with the next identity row.
+    pub(crate) fn commit(
+        &self,
+        transaction: WriteTransaction,
+        change: impl FnOnce(&mut Remembered),
+    ) -> Result<(), Broken> {
+        let mut next = lock(&self.remembered).clone();
+        (next.incarnation, next.commits) = (self.incarnation, next.commits + 1);
+        change(&mut next);
+        put_identity(&transaction, &next.encode())?;
+        transaction.commit()?;
+        *lock(&self.remembered) = next;
+        Ok(())
+    }
+
+    /// False: it was given up.
     fn commit_checkpoint(
         &self,
         plan: &Plan,
         frozen: &[Arc<Frozen>],
         chores: &mut Chores,
-    ) -> Result<(), Broken> {
+    ) -> Result<bool, Broken> {
+        let mut size = plan.size();
+        frozen.iter().for_each(|frozen| size += frozen.table.size);
+        let goes_on = || !self.is_too_long(size);
         let transaction = self.begin_write()?;
-        write_data(&transaction, frozen, chores)?;
-        self.write_cold(&transaction, plan)?;
+        write_data(&transaction, frozen, chores, &goes_on)?;
+        self.write_cold(&transaction, plan, &goes_on)?;
+        // Once it is false it stays so.
+        if !goes_on() {
+            transaction.abort()?;
+            return Ok(false);
+        }
         write_rows(&transaction, plan)?;
         write_tombstones(&transaction, plan)?;
-        self.write_identity(&transaction, plan)?;
-        Ok(transaction.commit()?)
+        self.commit(transaction, |row| {
+            (row.tail, row.reflected) = (plan.bound, plan.reflected)
+        })?;
+        Ok(true)
     }
 
-    fn write_cold(&self, transaction: &WriteTransaction, plan: &Plan) -> Result<(), Broken> {
+    fn write_cold(
+        &self,
+        transaction: &WriteTransaction,
+        plan: &Plan,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<(), Broken> {
         let mut cold = transaction.open_table(COLD)?;
         for (group, indexes) in &plan.remove {
-            for index in indexes.clone() {
+            for index in indexes.clone().take_while(|_| goes_on()) {
                 cold.remove(&cold_key(*group, Index(index)))?;
             }
         }
-        for (group, index, placed) in &plan.spill {
+        for (group, index, placed) in plan.spill.iter().take_while(|_| goes_on()) {
             let bytes = self.read_ring_bytes(*placed)?;
             crate::codec::read_entry(*group, *index, &bytes)?;
             let key = cold_key(*group, *index);
@@ -261,19 +309,6 @@ impl Engine {
             .spilled
             .fetch_add(plan.spill.len() as u64, Ordering::Relaxed);
         Ok(())
-    }
-
-    fn write_identity(&self, transaction: &WriteTransaction, plan: &Plan) -> Result<(), Broken> {
-        let header = self.file.header();
-        let remembered = Remembered {
-            identity: header.identity,
-            file_uuid: header.file_uuid,
-            salt: self.salt,
-            incarnation: self.incarnation,
-            tail: plan.bound,
-            reflected: plan.reflected,
-        };
-        put_identity(transaction, &remembered)
     }
 
     /// The tail moved with the checkpoint: the index learns what is cold, then the room is free.
@@ -305,11 +340,12 @@ impl Engine {
         }
     }
 
-    /// After the workers and the threads ended: writes everything out and empties the ring. False: some group's
+    /// After the workers and the threads ended: writes what was applied, and leaves the tail where it is. False: some group's
     /// state machine did not say up to where its state goes, a split is younger than its groups' rows or was not replayed,
-    /// or there is no disk space: the log has to stay.
+    /// or there is no disk space or no time: the next start applies it again.
     pub(crate) fn final_checkpoint(&self) -> bool {
-        if !self.may_close() {
+        let was_given_up = matches!(lock(&self.cuts).state, CutState::Running);
+        if was_given_up || self.is_too_long(self.memtable_size()) || !self.may_close() {
             return false;
         }
         let cut = self.begin_final_cut();
@@ -323,7 +359,7 @@ impl Engine {
             }
             memory.freeze(cut);
         }
-        let frozen = self.frozen();
+        let (frozen, tail) = (self.frozen(), lock(&self.ring).tail());
         let plan = {
             let mut index = lock(&self.index);
             if index.changed_members(&frozen) {
@@ -333,12 +369,9 @@ impl Engine {
             if !index.children_ahead().is_empty() {
                 return false;
             }
-            let durable = index.durable;
-            index.plan(Some(durable))
+            index.plan(Some(tail))
         };
-        self.store(&plan, &frozen, &mut Chores::default());
-        self.advance_tail(&plan);
-        true
+        self.store(&plan, &frozen, &mut Chores::default())
     }
 
     fn begin_final_cut(&self) -> CutId {
@@ -353,6 +386,17 @@ impl Engine {
         }
         cuts.id.0 += 1;
         cuts.id
+    }
+}
+
+impl Plan {
+    /// What it changes in the cold table.
+    fn size(&self) -> Size {
+        let removed = self.remove.iter().map(|(_, indexes)| indexes.end - indexes.start);
+        Size {
+            entries: self.spill.len() as u64 + removed.sum::<u64>(),
+            bytes: self.spill.iter().map(|(.., placed)| placed.length() as u64).sum(),
+        }
     }
 }
 
@@ -522,6 +566,7 @@ pub(crate) fn write_data(
     transaction: &WriteTransaction,
     frozen: &[Arc<Frozen>],
     chores: &mut Chores,
+    goes_on: &dyn Fn() -> bool,
 ) -> Result<(), Broken> {
     let mut writer = DataWriter {
         data: transaction.open_table(DATA)?,
@@ -530,7 +575,7 @@ pub(crate) fn write_data(
     let mut slots: Vec<_> = frozen.iter().flat_map(|frozen| &frozen.table.slots).collect();
     slots.sort_by_key(|(slot, _)| **slot); // stable: what two workers hold of one slot has no key in common
     for (slot, pairs) in slots {
-        for (key, value) in pairs {
+        for (key, value) in pairs.iter().take_while(|_| goes_on()) {
             writer.write(&slot.key(key), value.as_deref())?;
         }
     }
@@ -561,8 +606,8 @@ fn write_tombstones(transaction: &WriteTransaction, plan: &Plan) -> Result<(), B
 }
 
 /// Writes the identity row.
-pub(crate) fn put_identity(transaction: &WriteTransaction, remembered: &Remembered) -> Result<(), Broken> {
-    let row = seal(IDENTITY_KEY, &remembered.encode());
+pub(crate) fn put_identity(transaction: &WriteTransaction, row: &[u8]) -> Result<(), Broken> {
+    let row = seal(IDENTITY_KEY, row);
     transaction
         .open_table(IDENTITY)?
         .insert(IDENTITY_KEY, row.as_slice())?;

@@ -233,10 +233,9 @@ impl Engine {
     /// Room for a record in the ring, or how many releases were seen when there was none.
     fn place(&self, bytes: usize) -> Result<u64, u64> {
         let length = ring_bytes(bytes);
-        let may_grow = self.may_fill();
         loop {
             let mut state = lock(&self.ring);
-            match state.ring.place(length, may_grow) {
+            match state.ring.place(length) {
                 Place::At(offset) => {
                     if state.ring.grows_soon(self.options.segment_bytes) {
                         self.ring_changed.notify_all();
@@ -247,20 +246,21 @@ impl Engine {
                 Place::Grow => {
                     let ready = state.ring.ready();
                     drop(state);
-                    self.fill_once(ready);
+                    self.fill_once(ready, &|| false);
                 }
             }
         }
     }
 
-    /// Adds a segment to the ring, unless somebody did since `ready` was read.
-    pub(crate) fn fill_once(&self, ready: u64) {
+    /// Adds a segment to the ring, unless somebody did since `ready` was read, or it `is_needless` meanwhile.
+    pub(crate) fn fill_once(&self, ready: u64, is_needless: &dyn Fn() -> bool) {
         let _filling = lock(&self.filling);
         if lock(&self.ring).ring.ready() != ready {
             return;
         }
-        match self.file.fill_segment() {
-            Ok(ready) => lock(&self.ring).ring.grow(ready),
+        match self.log.fill_segment(is_needless) {
+            Ok(Some(ready)) => lock(&self.ring).ring.grow(ready),
+            Ok(None) => {}
             Err(error) => self.write_failed("extend the log", &error),
         }
     }
@@ -268,9 +268,10 @@ impl Engine {
     /// One durable write; then the index knows what it held.
     fn write(&self, record: &mut Record, offset: u64) {
         let sequence = lock(&self.index).durable.sequence;
-        record.finish(self.salt, self.incarnation, sequence);
+        let commits = lock(&self.remembered).commits;
+        record.finish(self.salt, self.incarnation, sequence, commits);
         let started = Instant::now();
-        if let Err(error) = self.file.write_ring(offset, &record.bytes) {
+        if let Err(error) = self.log.write_ring(offset, &record.bytes) {
             self.write_failed("write the log", &error);
         }
         let took = started.elapsed();

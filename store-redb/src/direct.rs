@@ -1,12 +1,12 @@
-//! Durable writes past the system's page cache: half the CPU of a cached one, which copies into pages and then walks
-//! them, and no wait for the file's lock while a checkpoint writes. It knows alignment and fallback, no layout.
+//! Past the system's page cache: durable writes, which take half the CPU of cached ones, and reads that must show what the medium
+//! has. It knows alignment and fallback, no layout.
 //!
-//! Reads stay cached. That is sound here: what is written this way is never written otherwise while somebody may read
+//! Other reads stay cached. That is sound here: what is written this way is never written otherwise while somebody may read
 //! it, and a direct write drops the cached pages of its range before and after.
 
 use crate::limits::{BLOCK_BYTES, DIRECT_BUFFERS_KEPT, DIRECT_BYTES_MAX};
-use rustix::fs::{Mode, OFlags, open};
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use rustix::fs::{Mode, OFlags, fcntl_getfl, open};
+use rustix::io::{Errno, ReadWriteFlags, pread, pwritev2};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -28,7 +28,7 @@ impl Direct {
     /// `None` where the file system has no such writes, or the file cannot be opened again.
     pub(crate) fn beside(file: &File) -> Option<Direct> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
+        let flags = (fcntl_getfl(file).ok()? & OFlags::RWMODE) | OFlags::DIRECT | OFlags::CLOEXEC;
         Some(Direct {
             file: open(path, flags, Mode::empty()).ok()?,
             refused: AtomicBool::new(false),
@@ -49,6 +49,21 @@ impl Direct {
             spare.push(buffer);
         }
         written
+    }
+
+    /// Reads the blocks around a range. `Ok(false)`: not possible this way, read it otherwise.
+    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<bool> {
+        let before = (offset % BLOCK_BYTES) as usize;
+        let mut buffer = Aligned::default();
+        let blocks = buffer.take((before + out.len()).next_multiple_of(ALIGNMENT));
+        match pread(&self.file, &mut *blocks, offset - before as u64) {
+            Ok(read) if read >= before + out.len() => {
+                out.copy_from_slice(&blocks[before..before + out.len()]);
+                Ok(true)
+            }
+            Ok(_) | Err(Errno::INTR | Errno::OPNOTSUPP | Errno::INVAL) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// A short write is done again from its first byte, with everything: the rest may not be aligned.
@@ -91,14 +106,17 @@ struct Aligned {
 }
 
 impl Aligned {
-    /// The content of `data`, aligned.
-    fn fill(&mut self, data: &[u8]) -> &[u8] {
-        let needed = data.len() + ALIGNMENT;
-        if self.bytes.len() < needed {
-            self.bytes = vec![0; needed];
+    fn take(&mut self, length: usize) -> &mut [u8] {
+        if self.bytes.len() < length + ALIGNMENT {
+            self.bytes = vec![0; length + ALIGNMENT];
         }
         let start = self.bytes.as_ptr().align_offset(ALIGNMENT);
-        let content = &mut self.bytes[start..start + data.len()];
+        &mut self.bytes[start..start + length]
+    }
+
+    /// The content of `data`, aligned.
+    fn fill(&mut self, data: &[u8]) -> &[u8] {
+        let content = self.take(data.len());
         content.copy_from_slice(data);
         content
     }
@@ -152,6 +170,30 @@ mod tests {
             disk.forget(0..64 * BLOCK);
             disk.read_at(0, &mut all).expect("read");
         }
+    }
+
+    /// The system counts what a thread has it fetch from a device.
+    #[test]
+    fn what_is_stored_is_read_from_the_device_although_it_is_cached() {
+        let fetched = || -> u64 {
+            let counts = std::fs::read_to_string("/proc/thread-self/io").expect("Linux");
+            let line = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+            line.expect("it counts").parse().expect("a number")
+        };
+        // Beside the test's program: temporary files may lie in memory.
+        let program = std::env::current_exe().expect("a path");
+        let disk =
+            FileDisk::new(tempfile::tempfile_in(program.parent().expect("a directory")).expect("a file"));
+        let written: Vec<u8> = (0..4 << 20).map(|at: u32| (at % 251) as u8).collect();
+        disk.write_at(0, &written)
+            .and_then(|()| disk.sync())
+            .expect("written");
+        let mut seen = [0; 5000];
+        disk.read_stored(0, &mut seen).expect("read"); // its code is in memory now
+        let before = fetched();
+        disk.read_stored(300_001, &mut seen).expect("read");
+        assert_eq!(seen, written[300_001..305_001]);
+        assert!(fetched() >= before + 5000, "it came from the cache");
     }
 
     #[test]

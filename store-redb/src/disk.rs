@@ -10,28 +10,50 @@ use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The unit in which the system counts a file's blocks.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// One sparse file. All methods may be called from several threads at once.
+/// The longest run of pages that the system caches as one, and drops only whole.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
+
+/// What a store lies on.
+#[derive(Clone, Debug)]
+pub struct Disks {
+    /// For redb.
+    pub state: Arc<dyn Disk>,
+    /// For the log.
+    pub log: Arc<dyn Disk>,
+}
+
+/// One file. All methods may be called from several threads at once.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Bytes in the file.
     fn bytes(&self) -> io::Result<u64>;
     /// Fills `out` from `offset`; reading past the end is an error.
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
+    /// As `read_at`, from the medium and not from a cache.
+    fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.forget(offset..offset + out.len() as u64);
+        self.read_at(offset, out)
+    }
     /// Writes all of `data`; durable after the next `sync`.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
     /// Writes all of `data`; durable on return, whether or not other writes are.
     fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()>;
     /// Cuts or extends (with zeros); durable after the next `sync`.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes a range read as zeros and gives its space back, without changing the length.
+    /// Makes a range read as zeros and gives its space back, without changing the length. Asked only of a disk that holds
+    /// both state and log.
     fn clear(&self, range: Range<u64>) -> io::Result<()>;
     /// Makes everything written before durable.
     fn sync(&self) -> io::Result<()>;
+    /// Makes at least the length durable, and what was written to the range.
+    fn sync_range(&self, _range: Range<u64>) -> io::Result<()> {
+        self.sync()
+    }
     /// What the medium has free, and what the file takes of it.
     fn space(&self) -> io::Result<DiskSpace> {
         Ok(DiskSpace::UNKNOWN)
@@ -73,7 +95,7 @@ pub struct FileDisk {
     file: File,
     /// False once the file system refused `RWF_DSYNC`.
     dsync: AtomicBool,
-    /// Opened by the first durable write; empty where the file system has no direct writes.
+    /// Opened when it is needed; empty where the file system has no way past its cache.
     direct: OnceLock<Option<Direct>>,
 }
 
@@ -87,11 +109,8 @@ impl FileDisk {
         }
     }
 
-    fn write_direct(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
-        match self.direct.get_or_init(|| Direct::beside(&self.file)) {
-            Some(direct) => direct.write_durable(offset, data),
-            None => Ok(false),
-        }
+    fn direct(&self) -> Option<&Direct> {
+        self.direct.get_or_init(|| Direct::beside(&self.file)).as_ref()
     }
 
     /// One `pwritev2(RWF_DSYNC)` in the usual case. `Ok(false)`: not supported here, nothing was written.
@@ -122,12 +141,25 @@ impl Disk for FileDisk {
         self.file.read_exact_at(out, offset)
     }
 
+    fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if let Some(direct) = self.direct()
+            && direct.read(offset, out)?
+        {
+            return Ok(());
+        }
+        let end = (offset + out.len() as u64).next_multiple_of(FOLIO_BYTES_MAX);
+        self.forget(offset - offset % FOLIO_BYTES_MAX..end);
+        self.read_at(offset, out)
+    }
+
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.file.write_all_at(data, offset)
     }
 
     fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if self.write_direct(offset, data)? {
+        if let Some(direct) = self.direct()
+            && direct.write_durable(offset, data)?
+        {
             return Ok(());
         }
         if self.dsync.load(Ordering::Relaxed) {

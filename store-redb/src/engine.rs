@@ -6,17 +6,20 @@ use crate::committer::Queue;
 use crate::error::ExitReason;
 use crate::fetcher::Fetches;
 use crate::group_log::LogIndex;
-use crate::header::Position;
+use crate::guard::Guard;
+use crate::header::{Position, Remembered};
 use crate::install::Stagings;
 use crate::limits::HANG_STEPS;
+use crate::log_file::LogFile;
 use crate::memory::{Memory, Size};
-use crate::node_file::NodeFile;
 use crate::options::Options;
+use crate::pair::Pair;
 use crate::ring::Ring;
 use crate::scrub::Scrub;
 use crate::slot::Slot;
 use crate::snapshot::Readers;
 use crate::space::Watch;
+use crate::state_file::StateFile;
 use crate::tables::Broken;
 use multiraft::{Completion, CompletionSink};
 use redb::Database;
@@ -75,10 +78,12 @@ pub(crate) struct Counters {
     pub(crate) scrub_ended: AtomicU64,
 }
 
-/// The shared parts of an open node file. Locks are taken in the order of the fields, and never two memories at once;
+/// The shared parts of an open store. Locks are taken in the order of the fields, and never two memories at once;
 /// completions are delivered without any lock held.
 pub(crate) struct Engine {
-    pub(crate) file: Arc<NodeFile>,
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) log: LogFile,
+    pub(crate) state: Arc<StateFile>,
     pub(crate) options: Options,
     pub(crate) incarnation: u64,
     pub(crate) salt: u64,
@@ -110,9 +115,13 @@ pub(crate) struct Engine {
     /// Room was released, or the ring wants to grow, or the store stops.
     pub(crate) ring_changed: Condvar,
     memories: Vec<Mutex<Memory>>,
+    /// The identity row, as last committed.
+    pub(crate) remembered: Mutex<Remembered>,
     /// Batches of each worker acknowledged so far.
     pub(crate) acknowledged: Vec<AtomicU64>,
     pub(crate) stopping: AtomicBool,
+    /// The store stops, and waits for no checkpoint that takes long.
+    pub(crate) is_hurried: AtomicBool,
     /// False: whoever waits for something takes the steps that bring it.
     pub(crate) has_threads: AtomicBool,
     pub(crate) sinks: OnceLock<Vec<Arc<dyn CompletionSink>>>,
@@ -127,11 +136,8 @@ pub(crate) struct Engine {
 
 /// What recovery hands to a new engine.
 pub(crate) struct Parts {
-    pub(crate) file: Arc<NodeFile>,
+    pub(crate) pair: Pair,
     pub(crate) options: Options,
-    pub(crate) incarnation: u64,
-    pub(crate) salt: u64,
-    pub(crate) database: Database,
     pub(crate) index: LogIndex,
     pub(crate) ring: Ring,
     pub(crate) memories: Vec<Memory>,
@@ -169,14 +175,18 @@ impl Engine {
         assert_eq!(parts.memories.len(), workers, "one memory per worker");
         let used = parts.ring.used();
         let tail = parts.index.captured;
+        let (header, pair) = (parts.pair.log.header(), parts.pair);
         Engine {
-            file: parts.file,
-            incarnation: parts.incarnation,
-            salt: parts.salt,
+            guard: pair.guard,
+            log: pair.log,
+            state: pair.state,
+            remembered: Mutex::new(pair.remembered),
+            incarnation: header.incarnation,
+            salt: header.salt,
             scrub: Mutex::default(),
             scrub_wake: Condvar::new(),
             readers: Mutex::default(),
-            database: RwLock::new(Some(parts.database)),
+            database: RwLock::new(Some(pair.database)),
             cuts: Mutex::new(Cuts::default()),
             cut_ready: Condvar::new(),
             stagings: Mutex::default(),
@@ -193,6 +203,7 @@ impl Engine {
             memories: parts.memories.into_iter().map(Mutex::new).collect(),
             acknowledged: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             stopping: AtomicBool::new(false),
+            is_hurried: AtomicBool::new(false),
             has_threads: AtomicBool::new(false),
             sinks: OnceLock::new(),
             slots: AtomicU32::new(0),
@@ -213,8 +224,8 @@ impl Engine {
     /// Delivers a completion. Nothing completes before the sinks are known, nor after a change of the disk failed: who made
     /// it may not have been told, see `guard`.
     pub(crate) fn complete(&self, worker: usize, completion: Completion) {
-        if let Err(error) = self.file.disk.check() {
-            self.write_failed("write to the node file", &error);
+        if let Err(error) = self.guard.check() {
+            self.write_failed("write to the store", &error);
         }
         let sinks = self
             .sinks
@@ -285,9 +296,9 @@ impl Engine {
     /// The guard's thread: ends the process when a change of the disk failed and nobody else says so, or when a call hangs.
     pub(crate) fn guard_until_closed(&self) {
         let step = self.options.hang_time / u32::try_from(HANG_STEPS).expect("a handful");
-        while let Some(found) = self.file.disk.watch(step) {
+        while let Some(found) = self.guard.watch(step) {
             if let Err(error) = found {
-                self.write_failed("use the node file", &error);
+                self.write_failed("use the store", &error);
             }
         }
     }
@@ -302,11 +313,11 @@ impl Engine {
     /// Something stored is not what was written.
     pub(crate) fn corrupt(&self, action: &str, what: &str) -> ! {
         // Once a change of the disk failed, all reads are refused: that says nothing about what is stored.
-        if let Err(error) = self.file.disk.check() {
+        if let Err(error) = self.guard.check() {
             self.write_failed(action, &error);
         }
         let message = format!(
-            "cannot {action}: the node file is damaged ({what}); do not restart this node: move its data directory \
+            "cannot {action}: the store is damaged ({what}); do not restart this node: move its data directory \
              away and let the cluster replace it"
         );
         (self.options.fatal)(ExitReason::Corrupt, message)
@@ -348,7 +359,7 @@ mod tests {
             sequence: 2,
         };
         assert_eq!(
-            (state.ring.place(4, true), state.ring.place(4, true)),
+            (state.ring.place(4), state.ring.place(4)),
             (Place::At(0), Place::At(4))
         );
         state.release(Position {
@@ -356,7 +367,7 @@ mod tests {
             sequence: 1,
         });
         assert_eq!(
-            state.ring.place(2, true),
+            state.ring.place(2),
             Place::At(0),
             "the next lap begins before this one is given back"
         );

@@ -1,4 +1,4 @@
-//! Why a node file could not be opened, and why the process had to end afterwards. Messages say what to do.
+//! Why a store could not be opened, and why the process had to end afterwards. Messages say what to do.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -42,7 +42,7 @@ pub fn exit_process(reason: ExitReason, message: String) -> ! {
     std::process::exit(reason.code())
 }
 
-/// Why a node file was not opened. Nothing in it was changed.
+/// Why a store was not opened. Nothing that it holds was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process holds it.
@@ -80,14 +80,14 @@ pub enum OpenError {
         /// The newest format this version reads.
         known: u32,
     },
-    /// Its contents do not match their checksums.
+    /// Its contents do not match their checksums, a file is missing, or the two do not belong together.
     #[error(
-        "the node file is damaged: {0}; do not repair it by hand: move it away and let the cluster replace this \
-             node"
+        "the store is damaged: {0}; do not repair it by hand: put back the files that belong there, or move the data \
+             directory away and let the cluster replace this node"
     )]
     Corrupt(String),
     /// The sizes asked for make no sense.
-    #[error("the sizes of the node file are not possible: {0}")]
+    #[error("the sizes of the log are not possible: {0}")]
     Options(&'static str),
     /// The disk is too full for the log.
     #[error(
@@ -95,7 +95,7 @@ pub enum OpenError {
              (storage.ring_bytes)"
     )]
     NoSpace {
-        /// Bytes of the ring that must be written before anything else can be.
+        /// Bytes of a new log.
         needed: u64,
         /// Bytes free.
         free: u64,
@@ -108,6 +108,13 @@ pub enum OpenError {
         /// What the system said.
         source: std::io::Error,
     },
+}
+
+pub(crate) fn io_error(action: &str, source: std::io::Error) -> OpenError {
+    OpenError::Io {
+        action: action.to_string(),
+        source,
+    }
 }
 
 impl OpenError {

@@ -211,7 +211,7 @@ impl Engine {
     /// An entry's bytes as they stand in the ring.
     pub(crate) fn read_ring_bytes(&self, placed: Placed) -> Result<Vec<u8>, Broken> {
         let mut bytes = vec![0; placed.length()];
-        self.file
+        self.log
             .read_ring(placed.ring_offset(), &mut bytes)
             .map_err(redb::Error::Io)?;
         Ok(bytes)

@@ -71,7 +71,7 @@ pub fn entry(data: &[u8]) -> bool {
     true
 }
 
-/// A header slot of the node file.
+/// A slot of the log's header.
 pub fn header(data: &[u8]) -> bool {
     let _ = HeaderSlot::decode(data);
     let mut block = data.to_vec();
@@ -88,7 +88,7 @@ pub fn header(data: &[u8]) -> bool {
     true
 }
 
-/// The row in which redb's part of the file says whose it is.
+/// The row in which the state file says whose it is.
 pub fn identity(data: &[u8]) -> bool {
     let Ok(Ok(remembered)) = Remembered::decode(data) else {
         return false;
@@ -237,7 +237,6 @@ pub fn header_seeds() -> Vec<Vec<u8>> {
         file_uuid: [9; 16],
         salt: SALT,
         incarnation: 4,
-        redb_bytes: 1 << 20,
         segment_bytes: 1 << 24,
         segments: 16,
         segments_ready: 2,
@@ -245,6 +244,7 @@ pub fn header_seeds() -> Vec<Vec<u8>> {
             offset: 4096,
             sequence: 12,
         },
+        is_closed: true,
     };
     vec![header.encode()[..256].to_vec()]
 }
@@ -261,6 +261,7 @@ pub fn identity_seeds() -> Vec<Vec<u8>> {
             sequence: 77,
         },
         reflected: 80,
+        commits: 5,
     };
     vec![remembered.encode()]
 }

@@ -1,4 +1,4 @@
-//! Every call to a node file's disk passes through here. It knows no layout.
+//! Every call to a store's files passes through here. It knows no layout.
 //!
 //! * A change that failed is remembered, whatever its caller does with the error: redb also writes from threads that only read,
 //!   and drops the errors of those writes.
@@ -12,10 +12,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// A disk under guard.
+/// A file under guard.
+#[derive(Clone, Debug)]
+pub(crate) struct Guarded {
+    guard: Arc<Guard>,
+    disk: Arc<dyn Disk>,
+}
+
+/// The guard of both files of a store.
 #[derive(Debug)]
 pub(crate) struct Guard {
-    disk: Arc<dyn Disk>,
     /// What the first change that failed was told. Nothing is read or written after it.
     failure: OnceLock<String>,
     /// Records, headers and reads: one of them is a moment's work.
@@ -74,9 +80,8 @@ impl Calls {
 }
 
 impl Guard {
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> Guard {
-        Guard {
-            disk,
+    pub(crate) fn new() -> Arc<Guard> {
+        Arc::new(Guard {
             failure: OnceLock::new(),
             // The step under way when a call begins counts for nothing.
             short: Calls::new(HANG_STEPS + 1),
@@ -85,7 +90,12 @@ impl Guard {
             now: AtomicU64::new(0),
             is_over: Mutex::new(false),
             news: Condvar::new(),
-        }
+        })
+    }
+
+    pub(crate) fn over(self: &Arc<Guard>, disk: Arc<dyn Disk>) -> Guarded {
+        let guard = Arc::clone(self);
+        Guarded { guard, disk }
     }
 
     /// An error once a change failed, whoever was told.
@@ -130,9 +140,9 @@ impl Guard {
         self.news.notify_all();
     }
 
-    fn change(&self, calls: &Calls, change: impl FnOnce(&dyn Disk) -> io::Result<()>) -> io::Result<()> {
+    fn change(&self, calls: &Calls, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.check()?;
-        let changed = calls.watch(self.now.load(Ordering::Relaxed), || change(&*self.disk));
+        let changed = calls.watch(self.now.load(Ordering::Relaxed), change);
         if let Err(error) = &changed {
             // A later one says nothing new.
             let _ = self.failure.set(error.to_string());
@@ -142,51 +152,65 @@ impl Guard {
         // What another thread failed to write meanwhile may be part of what this call is believed to have made durable.
         changed.and_then(|()| self.check())
     }
+
+    fn read(&self, read: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.check()?;
+        self.short.watch(self.now.load(Ordering::Relaxed), read)
+    }
 }
 
-impl Disk for Guard {
+impl Guarded {
+    fn long(&self, change: impl FnOnce(&dyn Disk) -> io::Result<()>) -> io::Result<()> {
+        self.guard.change(&self.guard.long, || change(&*self.disk))
+    }
+}
+
+impl Disk for Guarded {
     fn bytes(&self) -> io::Result<u64> {
         self.disk.bytes()
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.check()?;
-        let now = self.now.load(Ordering::Relaxed);
-        self.short.watch(now, || self.disk.read_at(offset, out))
+        self.guard.read(|| self.disk.read_at(offset, out))
+    }
+
+    fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.guard.read(|| self.disk.read_stored(offset, out))
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.change(&self.long, |disk| disk.write_at(offset, data))
+        self.long(|disk| disk.write_at(offset, data))
     }
 
     fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.change(&self.short, |disk| disk.write_durable(offset, data))?;
-        self.moved
-            .store(self.now.load(Ordering::Relaxed), Ordering::Relaxed);
+        let guard = &self.guard;
+        guard.change(&guard.short, || self.disk.write_durable(offset, data))?;
+        let now = guard.now.load(Ordering::Relaxed);
+        guard.moved.store(now, Ordering::Relaxed);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.change(&self.long, |disk| disk.set_len(len))
+        self.long(|disk| disk.set_len(len))
     }
 
     fn clear(&self, range: Range<u64>) -> io::Result<()> {
-        self.change(&self.long, |disk| disk.clear(range))
+        self.long(|disk| disk.clear(range))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.change(&self.long, Disk::sync)
+        self.long(Disk::sync)
     }
 
     fn write_out(&self) -> io::Result<()> {
-        self.change(&self.long, Disk::write_out)
+        self.long(Disk::write_out)
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
         self.disk.space()
     }
 
-    /// May be refused: then there is no reserve, and nothing else is lost.
+    /// May be refused: nothing is lost by it.
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
         self.disk.allocate(range)
     }
@@ -202,7 +226,7 @@ mod tests {
     use crate::SimDisk;
     use crate::testing::Fault;
 
-    type Change = fn(&Guard) -> io::Result<()>;
+    type Change = fn(&Guarded) -> io::Result<()>;
 
     #[test]
     fn after_a_change_that_failed_nothing_is_written_or_read() {
@@ -217,11 +241,17 @@ mod tests {
             let disk = Arc::new(SimDisk::new());
             disk.write_at(0, &[0; 8]).unwrap();
             disk.fail(1, Fault::Refused);
-            let guard = Guard::new(Arc::clone(&disk) as _);
+            let guard = Guard::new();
+            let (file, other) = (
+                guard.over(Arc::clone(&disk) as _),
+                guard.over(Arc::new(SimDisk::new())),
+            );
             assert!(guard.check().is_ok());
-            failed(&guard).unwrap_err();
-            assert!(changes.iter().all(|change| change(&guard).is_err()));
-            assert!(guard.read_at(0, &mut [0]).is_err());
+            failed(&file).unwrap_err();
+            for file in [&file, &other] {
+                assert!(changes.iter().all(|change| change(file).is_err()));
+                assert!(file.read_at(0, &mut []).is_err());
+            }
             assert_eq!(disk.operations(), 2, "the disk was not asked again");
             let found = guard
                 .watch(Duration::from_secs(60))
@@ -231,9 +261,9 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_that_is_refused_is_no_failure() {
-        let guard = Guard::new(Arc::new(SimDisk::new()));
-        guard.allocate(0..8).unwrap_err();
+    fn space_that_is_refused_is_no_failure() {
+        let guard = Guard::new();
+        guard.over(Arc::new(SimDisk::new())).allocate(0..8).unwrap_err();
         assert!(guard.check().is_ok());
     }
 
@@ -244,10 +274,11 @@ mod tests {
         let write: Change = |guard| guard.write_durable(0, &[1]);
         for (call, steps) in [(write, HANG_STEPS), (sync, LONG_CALL_FACTOR * HANG_STEPS)] {
             let disk = Arc::new(SimDisk::new());
-            let guard = Guard::new(Arc::clone(&disk) as _);
+            let guard = Guard::new();
+            let file = guard.over(Arc::clone(&disk) as _);
             disk.hang();
             std::thread::scope(|scope| {
-                scope.spawn(|| call(&guard));
+                scope.spawn(|| call(&file));
                 while !guard.short.is_one_overdue(u64::MAX) && !guard.long.is_one_overdue(u64::MAX) {
                     std::thread::yield_now();
                 }

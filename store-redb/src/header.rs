@@ -1,12 +1,12 @@
-//! One header slot of the log region, as bytes. Which slot is written when is `node_file`'s business.
+//! One slot of the log's header, and the state's identity row, as bytes. Which slot is written when is `log_file`'s business.
 
 use crate::codec::Malformed;
 use crate::limits::BLOCK_BYTES;
-use crate::options::{ClusterId, Identity};
+use crate::options::{ClusterId, Identity, Options};
 use multiraft::NodeId;
 
 /// The newest format this version reads, and the one it writes.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 const MAGIC: &[u8; 8] = b"FLOTNODE";
 const CHECKED: usize = 256;
@@ -29,16 +29,17 @@ pub(crate) struct Header {
     pub(crate) file_uuid: [u8; 16],
     /// Starts every checksum of a record, so that bytes inside a payload can not pass for a record.
     pub(crate) salt: u64,
-    /// Zero until redb's part is complete for the first time.
+    /// Zero until the state file is complete for the first time.
     pub(crate) incarnation: u64,
-    pub(crate) redb_bytes: u64,
     pub(crate) segment_bytes: u64,
     pub(crate) segments: u32,
     /// Segments filled with zeros; the ring uses only these.
     pub(crate) segments_ready: u32,
-    /// Where the ring began when the log region was made. Recovery starts here until the first checkpoint; from then
+    /// Where the ring began when the log was made. Recovery starts here until the first checkpoint; from then
     /// on its place is in redb, where it changes together with what it stands for; see `Remembered::tail`.
     pub(crate) first: Position,
+    /// Both files were closed, and no start followed.
+    pub(crate) is_closed: bool,
 }
 
 /// What a slot's bytes turned out to be.
@@ -53,6 +54,35 @@ pub(crate) enum Slot {
 }
 
 impl Header {
+    /// Of a new log, which begins at a state's tail.
+    pub(crate) fn first(state: &Remembered, options: &Options) -> Header {
+        let segments = options.ring_bytes / options.segment_bytes;
+        Header {
+            version: 0,
+            identity: state.identity,
+            file_uuid: state.file_uuid,
+            salt: state.salt,
+            incarnation: state.incarnation,
+            segment_bytes: options.segment_bytes,
+            segments: u32::try_from(segments).expect("Options::check bounds the segments"),
+            segments_ready: 0,
+            first: Position {
+                offset: 0,
+                sequence: state.tail.sequence,
+            },
+            is_closed: state.is_format_1(),
+        }
+    }
+
+    pub(crate) fn ring_bytes(&self) -> u64 {
+        u64::from(self.segments) * self.segment_bytes
+    }
+
+    /// What the ring may use so far.
+    pub(crate) fn ready_bytes(&self) -> u64 {
+        u64::from(self.segments_ready) * self.segment_bytes
+    }
+
     /// A whole block.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BLOCK_BYTES as usize);
@@ -61,13 +91,14 @@ impl Header {
         out.extend_from_slice(&self.identity.cluster.0);
         out.extend_from_slice(&self.identity.node.0.to_le_bytes());
         out.extend_from_slice(&self.file_uuid);
-        for number in [self.salt, self.incarnation, self.redb_bytes, self.segment_bytes] {
+        for number in [self.salt, self.incarnation, 0, self.segment_bytes] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         out.extend_from_slice(&self.segments.to_le_bytes());
         out.extend_from_slice(&self.segments_ready.to_le_bytes());
         out.extend_from_slice(&self.first.offset.to_le_bytes());
         out.extend_from_slice(&self.first.sequence.to_le_bytes());
+        out.push(u8::from(self.is_closed));
         assert!(
             out.len() <= CHECKED,
             "a header outgrew its checksum: {} bytes",
@@ -77,6 +108,11 @@ impl Header {
         seal_header(&mut out);
         out
     }
+}
+
+/// The length of redb's part of a node file, if this valid slot is of format 1.
+pub(crate) fn format_1_state_bytes(block: &[u8]) -> Option<u64> {
+    (Fields(&block[8..]).u32() == 1).then(|| Fields(&block[80..]).u64())
 }
 
 /// Puts what is fixed, and the checksum, into a block.
@@ -144,34 +180,40 @@ impl Fields<'_> {
             file_uuid: self.array(),
             salt: self.u64(),
             incarnation: self.u64(),
-            redb_bytes: self.u64(),
-            segment_bytes: self.u64(),
+            segment_bytes: [self.u64(), self.u64()][1], // see `format_1_state_bytes`
             segments: self.u32(),
             segments_ready: self.u32(),
             first: Position {
                 offset: self.u64(),
                 sequence: self.u64(),
             },
+            is_closed: self.array() != [0],
         }
     }
 }
 
-/// What redb's own part says about the file: enough to make the log region again after a clean stop.
+/// What the state file says of itself and of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Remembered {
     pub(crate) identity: Identity,
     pub(crate) file_uuid: [u8; 16],
     pub(crate) salt: u64,
     pub(crate) incarnation: u64,
-    /// Every record before this one is in redb. After a clean stop, the first record of the next log region gets this
-    /// number.
+    /// Every record before this one is in redb.
     pub(crate) tail: Position,
     /// The rows reflect every record before this one. Between the two, an entry that the rows and the cold table do
     /// not lead up to was replaced later, and the cold table holds the log after that.
     pub(crate) reflected: u64,
+    /// Counts our transactions, from 1. Each record of the log names the last one before it, so an older state is known by them.
+    pub(crate) commits: u64,
 }
 
 impl Remembered {
+    /// That format counted nothing.
+    pub(crate) fn is_format_1(&self) -> bool {
+        self.commits == 0
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&FORMAT.to_le_bytes());
@@ -184,6 +226,7 @@ impl Remembered {
             self.tail.offset,
             self.tail.sequence,
             self.reflected,
+            self.commits,
         ] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -192,15 +235,13 @@ impl Remembered {
 
     /// `Ok(Err(format))`: a newer format.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Result<Remembered, u32>, Malformed> {
-        const LENGTH: usize = 4 + 16 + 8 + 16 + 5 * 8;
+        const FORMAT_1_LENGTH: usize = 4 + 16 + 8 + 16 + 5 * 8;
         let mut fields = Fields(bytes);
-        if bytes.len() >= 4 {
-            let format = fields.u32();
-            if format > FORMAT {
-                return Ok(Err(format));
-            }
+        let format = if bytes.len() >= 4 { fields.u32() } else { 0 };
+        if format > FORMAT {
+            return Ok(Err(format));
         }
-        if bytes.len() != LENGTH {
+        if bytes.len() != FORMAT_1_LENGTH + if format == 1 { 0 } else { 8 } {
             return Err(Malformed("the identity row has a wrong length"));
         }
         Ok(Ok(Remembered {
@@ -216,6 +257,7 @@ impl Remembered {
                 sequence: fields.u64(),
             },
             reflected: fields.u64(),
+            commits: if format == 1 { 0 } else { fields.u64() },
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! The node file: durable log and state of all groups of a node in one file: a redb database and a ring for the log, one fsync
+//! The store: durable log and state of all groups of a node in two files, a redb database and a ring for the log, one fsync
 //! per batch. It never interprets an entry's payload, knows no sockets, and decides nothing about consensus. Layout, invariants
 //! and assumptions about the medium: `DESIGN.md` beside this crate's manifest.
 
@@ -6,11 +6,13 @@ mod amend;
 mod checkpoint;
 mod codec;
 mod committer;
+mod convert;
 mod direct;
 mod disk;
 mod engine;
 mod error;
 mod fetcher;
+mod files;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gaps;
@@ -20,13 +22,15 @@ mod header;
 mod install;
 mod lifecycle;
 mod limits;
+mod log_file;
 mod memory;
-mod node_file;
 mod offline;
+mod one_disk;
 mod options;
 mod order;
 mod overlay;
 mod pages;
+mod pair;
 mod record;
 mod recover;
 mod ring;
@@ -38,6 +42,7 @@ mod snapshot;
 mod space;
 mod span;
 mod state;
+mod state_file;
 mod storage;
 mod store;
 mod stream;
@@ -48,8 +53,9 @@ pub mod testing;
 mod tests;
 
 pub use amend::AmendError;
-pub use disk::{Disk, DiskSpace, FileDisk};
+pub use disk::{Disk, DiskSpace, Disks, FileDisk};
 pub use error::{ExitReason, Fatal, OpenError, exit_process};
+pub use files::Files;
 pub use install::{Rows, Staging};
 pub use offline::{Cell, Cells, Offline, Section, Take};
 pub use options::{

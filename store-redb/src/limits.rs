@@ -5,14 +5,15 @@ use std::time::Duration;
 /// Alignment and padding of records: the unit in which the disk is written.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 
-/// Where the log region begins: the two header slots. Below lies redb's part of the file.
-pub(crate) const LOG_AT: u64 = 1 << 40;
+/// Where the ring begins in the log file: behind the two slots of the header.
+pub(crate) const RING_AT: u64 = 2 * BLOCK_BYTES;
 
-/// Where the ring begins.
-pub(crate) const RING_AT: u64 = LOG_AT + (1 << 20);
+/// A redb file that holds nothing but an identity row is no longer than this.
+pub(crate) const NEW_STATE_BYTES_MAX: u64 = 4 << 20;
 
-/// A file of this length and more has a log region whose first header was not written yet; see `node_file`.
-pub(crate) const MARKER_AT: u64 = LOG_AT + (1 << 39);
+/// A checkpoint of at most so many rows and bytes takes a moment: a stop in a hurry waits for no other.
+pub(crate) const BRIEF_ROWS: u64 = 4096;
+pub(crate) const BRIEF_BYTES: u64 = 4 << 20;
 
 /// The largest ring.
 pub(crate) const RING_BYTES_MAX: u64 = 1 << 38;
@@ -38,7 +39,7 @@ pub(crate) const DIRECT_BYTES_MAX: usize = 2 << 20;
 /// Buffers kept for direct writes: the log's, and a header's beside it.
 pub(crate) const DIRECT_BUFFERS_KEPT: usize = 2;
 
-/// The ring of a file that is only opened to add a record, if it has none: the longest one fits.
+/// The ring of a store that is only opened to add a record, if it gets a new log: the longest one fits.
 pub(crate) const AMEND_RING_BYTES: u64 = 8 * RECORD_BYTES_MAX;
 
 /// Entries must be shorter than this, encoded: their length has 24 bits in the index.
@@ -173,9 +174,7 @@ pub(crate) const SCRUB_BYTES_MAX: u64 = 1 << 20;
 pub(crate) const SCRUB_NICE: i32 = 10;
 
 const _: () = assert!(SCRUB_BYTES_MIN >= 16 * PAGE_BYTES && SCRUB_BYTES_MIN < SCRUB_BYTES_MAX);
-const _: () = assert!(RING_AT.is_multiple_of(BLOCK_BYTES) && RING_AT >= LOG_AT + 2 * BLOCK_BYTES);
 const _: () = assert!(SEGMENT_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && SEGMENTS > 0);
-const _: () = assert!(RING_AT + RING_BYTES_MAX <= MARKER_AT);
 const _: () = assert!(
     RING_BYTES_MAX <= 1 << 40,
     "ring offsets have 40 bits in the index"

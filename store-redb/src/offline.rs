@@ -1,18 +1,23 @@
-//! Looks at a node file that no process holds, and never writes to it: opens it as a start would, on a view that keeps
+//! Looks at a store that no process holds, and never writes to it: opens it as a start would, on a view that keeps
 //! the changes in memory, then walks everything it holds. How the findings look is the caller's business.
 
 use crate::codec::read_entry;
-use crate::disk::{Disk, FileDisk};
+use crate::convert::is_one_disk;
+use crate::disk::{Disk, Disks};
 use crate::engine::{Engine, lock};
-use crate::error::OpenError;
+use crate::error::{OpenError, io_error};
+use crate::files::{self, Access, Files};
+use crate::guard::Guard;
 use crate::header::{Position, Slot as HeaderSlot};
-use crate::limits::{BLOCK_BYTES, LOG_AT, RING_BYTES_MIN};
-use crate::node_file::io_error;
+use crate::limits::{BLOCK_BYTES, RING_BYTES_MIN};
+use crate::log_file::{read_header, read_slots};
+use crate::one_disk::split;
 use crate::options::Options;
 use crate::order::Order;
-use crate::overlay::Overlay;
+use crate::overlay::view;
+use crate::pair::{open_redb, whose};
 use crate::record::{Event, HEADER_BYTES, Op, ParsedWrite, RecordHeader, parse};
-use crate::recover::{check_pages, open_error, recover, whose};
+use crate::recover::{Recovered, open_error};
 use crate::slot::Slot;
 use crate::span::Piece;
 use crate::tables::{
@@ -21,7 +26,6 @@ use crate::tables::{
 use multiraft::{GroupId, HardState, Payload, RestoredGroup};
 use redb::{Key, ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, Value as RedbValue};
 use std::collections::BTreeMap;
-use std::fs::{File, TryLockError};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -61,45 +65,115 @@ pub enum Section {
 /// Takes a row; says whether the dump goes on.
 pub type Take<'a> = dyn FnMut(Cells) -> ControlFlow<()> + 'a;
 
-/// A node file, opened as a start would open it, and left as it is.
+/// A store, opened as a start would open it, and left as it is.
 #[derive(Debug)]
 pub struct Offline {
-    /// Below the view.
-    pub(crate) disk: Arc<dyn Disk>,
+    /// Below the views.
+    pub(crate) medium: Medium,
+    was_closed: bool,
     pub(crate) engine: Engine,
     pub(crate) groups: Vec<RestoredGroup>,
 }
 
-impl Offline {
-    /// Opens a file for reading and keeps others from writing to it. `Locked` while a node runs on it; `Corrupt` if
-    /// no node could start on it, or if a page of redb's part does not match its checksum.
-    pub fn open(path: &Path) -> Result<Offline, OpenError> {
-        let file =
-            File::open(path).map_err(|source| io_error(&format!("open {}", path.display()), source))?;
-        match file.try_lock_shared() {
-            Ok(()) => Offline::open_on(Arc::new(FileDisk::new(file))),
-            Err(TryLockError::WouldBlock) => Err(OpenError::Locked(path.to_path_buf())),
-            Err(TryLockError::Error(source)) => Err(io_error(&format!("lock {}", path.display()), source)),
+/// What a store lies on.
+#[derive(Debug)]
+pub(crate) enum Medium {
+    One(Arc<dyn Disk>),
+    Two(Disks),
+}
+
+impl Medium {
+    /// Both files, such that nothing changes them.
+    fn views(&self) -> Result<Disks, OpenError> {
+        match self {
+            Medium::Two(disks) if !is_one_disk(disks)? => Ok(Disks {
+                state: view(disks.state.clone())?,
+                log: view(disks.log.clone())?,
+            }),
+            Medium::One(disk) | Medium::Two(Disks { state: disk, .. }) => split(view(disk.clone())?),
         }
     }
 
-    /// Opens any disk.
+    /// What is wrong with files that were in use may be the work of whoever copied them.
+    fn explain(&self, what: String) -> String {
+        let header = self.views().and_then(|views| read_header(&*views.log, 0));
+        match header {
+            Ok(Some((header, _))) if !header.is_closed => format!(
+                "{what} (the files were not closed: if they were copied while their node ran, that says nothing about the node's own)"
+            ),
+            _ => what,
+        }
+    }
+}
+
+impl Offline {
+    /// As [`Offline::open_files`], of the state file at `path`; see [`Files::beside`] for its log.
+    pub fn open(path: &Path) -> Result<Offline, OpenError> {
+        Offline::open_files(&Files::beside(path))
+    }
+
+    /// Opens a store for reading and keeps others from writing to it. `Locked` while a node runs on it; `Corrupt` if no node could
+    /// start on it.
+    pub fn open_files(files: &Files) -> Result<Offline, OpenError> {
+        let state = files::open(&files.find_state()?, Access::Read)?;
+        Offline::open_medium(match files.log.exists() {
+            true => Medium::Two(Disks {
+                state,
+                log: files::open(&files.log, Access::Read)?,
+            }),
+            false => Medium::One(state), // of format 1, or the log is missed
+        })
+    }
+
+    /// Opens any disk that holds both state and log.
     pub fn open_on(disk: Arc<dyn Disk>) -> Result<Offline, OpenError> {
+        Offline::open_medium(Medium::One(disk))
+    }
+
+    pub(crate) fn open_medium(medium: Medium) -> Result<Offline, OpenError> {
         let options = Options {
             cache_bytes: CACHE_BYTES,
             ..Options::new(1).with_ring(RING_BYTES_MIN)
         };
-        let identity = whose(view(&disk)?, &options)?;
-        let (engine, groups) = recover(view(&disk)?, identity, options)?;
-        Ok(Offline { disk, engine, groups })
+        let identity = medium.views().and_then(|views| whose(&views, &options));
+        let recovered =
+            match identity.and_then(|identity| Recovered::find(&medium.views()?, identity, &options)) {
+                Err(OpenError::Corrupt(what)) => return Err(OpenError::Corrupt(medium.explain(what))),
+                recovered => recovered?,
+            };
+        let was_closed = recovered.was_closed();
+        let (engine, groups) = recovered.begin(options)?;
+        Ok(Offline {
+            medium,
+            was_closed,
+            engine,
+            groups,
+        })
+    }
+
+    /// False: the node crashed, or these are copies of its files while it ran.
+    pub fn was_closed(&self) -> bool {
+        self.was_closed
     }
 
     /// Walks everything: redb's pages, every row, what the tables say of each other. Returns counts of what is there,
     /// and in words whatever is wrong.
     pub fn check(&self) -> Result<(Cells, Vec<String>), OpenError> {
+        match self.find_problems() {
+            Ok((found, mut problems)) => {
+                let last = problems.pop();
+                problems.extend(last.map(|last| self.medium.explain(last)));
+                Ok((found, problems))
+            }
+            Err(OpenError::Corrupt(what)) => Err(OpenError::Corrupt(self.medium.explain(what))),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn find_problems(&self) -> Result<(Cells, Vec<String>), OpenError> {
         let mut problems = Vec::new();
-        if !check_pages(view(&self.disk)?, &self.engine.options)? {
-            problems.push("redb's part needed a repair beyond what a crash leaves".to_string());
+        if !check_pages(self.medium.views()?.state, &self.engine.options)? {
+            problems.push("the state file needed a repair beyond what a crash leaves".to_string());
         }
         let mut found = self.header_cells()?;
         let walked = self.walk(&mut problems).map_err(open_error)?;
@@ -117,40 +191,28 @@ impl Offline {
     }
 
     fn header_cells(&self) -> Result<Cells, OpenError> {
-        let length = self
-            .disk
-            .bytes()
-            .map_err(|source| io_error("read the file's length", source))?;
-        let header = self.engine.file.header();
+        let header = self.engine.log.header();
+        let stopped = if self.was_closed { "cleanly" } else { "by a crash" };
         let mut cells = vec![
             ("node", Cell::Number(header.identity.node.0)),
             ("cluster", Cell::Text(header.identity.cluster.to_string())),
-            (
-                "stopped",
-                Cell::Text(if length > LOG_AT { "by a crash" } else { "cleanly" }.to_string()),
-            ),
+            ("stopped", Cell::Text(stopped.to_string())),
             ("starts", Cell::Number(header.incarnation - 1)),
-            ("redb_bytes", Cell::Number(header.redb_bytes)),
+            ("redb_bytes", Cell::Number(self.engine.state.bytes())),
         ];
-        if length > LOG_AT {
-            for (name, at) in [("header_0", LOG_AT), ("header_1", LOG_AT + BLOCK_BYTES)] {
-                cells.push((name, Cell::Text(self.header_state(at)?.to_string())));
-            }
+        let slots = read_slots(&*self.medium.views()?.log, 0);
+        let slots = slots.map_err(|source| io_error("read the log's header", source))?;
+        for (name, block) in ["header_0", "header_1"].into_iter().zip(slots) {
+            // One damaged slot is what a crash in the middle of its write leaves.
+            let found = match HeaderSlot::decode(&block) {
+                HeaderSlot::Valid(_) => "valid",
+                HeaderSlot::Blank => "blank",
+                HeaderSlot::Damaged => "unreadable, the other one rules",
+                HeaderSlot::Newer(_) => "of a newer format",
+            };
+            cells.push((name, Cell::Text(found.to_string())));
         }
         Ok(cells)
-    }
-
-    /// One damaged slot is what a crash in the middle of its write leaves.
-    fn header_state(&self, at: u64) -> Result<&'static str, OpenError> {
-        let mut block = vec![0; BLOCK_BYTES as usize];
-        let read = self.disk.read_at(at, &mut block);
-        read.map_err(|source| io_error("read a header", source))?;
-        Ok(match HeaderSlot::decode(&block) {
-            HeaderSlot::Valid(_) => "valid",
-            HeaderSlot::Blank => "blank",
-            HeaderSlot::Damaged => "unreadable, the other one rules",
-            HeaderSlot::Newer(_) => "of a newer format",
-        })
     }
 
     fn log_cells(&self) -> Cells {
@@ -231,11 +293,11 @@ impl Offline {
         Ok(cells)
     }
 
-    /// Pages of redb's part that hold nothing; the transaction that counts them is dropped.
+    /// Pages of the state file that hold nothing; the transaction that counts them is dropped.
     fn free_bytes(&self) -> Result<u64, Broken> {
         let stats = self.engine.begin_write()?.stats()?;
         let used = stats.allocated_pages() * stats.page_size() as u64;
-        Ok(self.engine.file.redb_bytes().saturating_sub(used))
+        Ok(self.engine.state.bytes().saturating_sub(used))
     }
 
     /// Reads every row of every table and compares checksums, counts, and what belongs to what.
@@ -458,7 +520,7 @@ impl Offline {
     }
 
     fn read_ring(&self, offset: u64, out: &mut [u8]) -> Result<(), Broken> {
-        Ok(self.engine.file.read_ring(offset, out).map_err(redb::Error::Io)?)
+        Ok(self.engine.log.read_ring(offset, out).map_err(redb::Error::Io)?)
     }
 }
 
@@ -475,11 +537,10 @@ struct DataFound {
     unmapped: u64,
 }
 
-fn view(disk: &Arc<dyn Disk>) -> Result<Arc<dyn Disk>, OpenError> {
-    let overlay = Overlay::new(Arc::clone(disk));
-    Ok(Arc::new(
-        overlay.map_err(|source| io_error("read the file's length", source))?,
-    ))
+/// Compares every page of a state file with its checksum. False: redb had to repair something.
+pub(crate) fn check_pages(state: Arc<dyn Disk>, options: &Options) -> Result<bool, OpenError> {
+    let (_, mut database) = open_redb(Guard::new().over(state), options)?;
+    database.check_integrity().map_err(open_error)
 }
 
 /// The group that a stored key belongs to. `None`: what is left of a removed replica, and deleted by and by.

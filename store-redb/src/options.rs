@@ -1,4 +1,4 @@
-//! What the caller decides about a node file: whose it is, how large its parts are, who hears about commits.
+//! What the caller decides about a store: whose it is, how large its parts are, who hears about commits.
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
@@ -22,7 +22,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// Whose node file this must be.
+/// Whose store this must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
@@ -79,7 +79,7 @@ pub fn system_entropy() -> io::Result<[u8; 24]> {
     Ok(random)
 }
 
-/// How a node file is used. Sizes of the ring count only when a file gets a new log region.
+/// How a store is used. A ring of another size than the log has is made by the first start that finds it half free, and has the disk space.
 #[derive(Clone)]
 pub struct Options {
     /// Workers. Group g belongs to worker `g % workers`; the child of a split belongs to its parent's until a start finds a checkpoint of it.

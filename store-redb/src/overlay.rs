@@ -2,6 +2,7 @@
 //! code that a start runs, repairs included, without changing a byte of it.
 
 use crate::disk::Disk;
+use crate::error::{OpenError, io_error};
 use crate::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::io;
@@ -26,6 +27,12 @@ struct Above {
     cleared: Vec<Range<u64>>,
     /// The length of the disk below.
     below_bytes: u64,
+}
+
+/// The disk, as one that nothing changes.
+pub(crate) fn view(disk: Arc<dyn Disk>) -> Result<Arc<dyn Disk>, OpenError> {
+    let overlay = Overlay::new(disk).map_err(|source| io_error("read a file's length", source))?;
+    Ok(Arc::new(overlay))
 }
 
 impl Overlay {
@@ -157,6 +164,10 @@ impl Disk for Overlay {
     }
 
     fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
         Ok(())
     }
 }

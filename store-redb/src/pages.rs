@@ -14,6 +14,8 @@ const FLAGS_AT: usize = 9;
 const PAGE_BYTES_AT: usize = 12;
 const STRETCH_HEADER_PAGES_AT: usize = 16;
 const STRETCH_PAGES_AT: usize = 20;
+const STRETCHES_AT: usize = 24;
+const LAST_STRETCH_PAGES_AT: usize = 28;
 const FIXED_BYTES: usize = 64;
 
 const SLOT_BYTES: usize = 128;
@@ -104,6 +106,17 @@ fn number_u32(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
     usize::try_from(u32::from_le_bytes(array(bytes, at)?)).map_err(|_| TOO_SHORT)
 }
 
+/// How long a file with these first bytes is at least: redb lets it grow before it says so, and shrink after. `None`: it is none of redb.
+pub(crate) fn file_bytes(header: &[u8]) -> Option<u64> {
+    let number = |at| number_u32(header, at).ok().map(|number| number as u64);
+    let (before, last) = (number(STRETCH_HEADER_PAGES_AT)?, number(LAST_STRETCH_PAGES_AT)?);
+    let whole = number(STRETCHES_AT)?.saturating_mul(before + number(STRETCH_PAGES_AT)?);
+    let pages = whole.saturating_add(1 + if last > 0 { before + last } else { 0 });
+    header
+        .starts_with(MAGIC)
+        .then(|| pages.saturating_mul(PAGE_BYTES))
+}
+
 impl Commit {
     /// Reads the file's first bytes.
     pub(crate) fn decode(header: &[u8; HEADER_BYTES]) -> Result<Commit, Malformed> {
@@ -128,7 +141,7 @@ impl Commit {
         })
     }
 
-    /// Where a page lies in redb's part.
+    /// Where a page lies in the state file.
     pub(crate) fn place(&self, page: PageRef) -> Result<Range<u64>, Malformed> {
         let order = page.number >> 59;
         if order > ORDER_MAX {

@@ -266,13 +266,14 @@ impl Record {
     }
 
     /// Writes the header and the padding; `bytes` is then what goes to the disk.
-    pub(crate) fn finish(&mut self, salt: u64, incarnation: u64, sequence: u64) {
+    pub(crate) fn finish(&mut self, salt: u64, incarnation: u64, sequence: u64, commits: u64) {
         let header = RecordHeader {
             sequence,
             incarnation,
             payload_bytes: u32::try_from(self.bytes.len() - HEADER_BYTES)
                 .expect("records are shorter than 4 GiB"),
             payload_checksum: salted(salt, &self.bytes[HEADER_BYTES..]),
+            commits,
         };
         self.bytes[..HEADER_BYTES].copy_from_slice(&header.encode(salt));
         self.bytes
@@ -354,6 +355,8 @@ pub(crate) struct RecordHeader {
     pub(crate) incarnation: u64,
     pub(crate) payload_bytes: u32,
     payload_checksum: u32,
+    /// The state file had so many commits when this was written; see `Remembered::commits`.
+    pub(crate) commits: u64,
 }
 
 impl RecordHeader {
@@ -363,6 +366,7 @@ impl RecordHeader {
         out[16..24].copy_from_slice(&self.incarnation.to_le_bytes());
         out[24..28].copy_from_slice(&self.payload_bytes.to_le_bytes());
         out[28..32].copy_from_slice(&self.payload_checksum.to_le_bytes());
+        out[32..40].copy_from_slice(&self.commits.to_le_bytes());
         seal_record_header(&mut out, salt);
         out
     }
@@ -377,16 +381,17 @@ impl RecordHeader {
         if stored != salted(salt, &block[CHECKED_FROM..HEADER_BYTES]) {
             return None;
         }
-        let mut number = || {
+        let number = |reader: &mut Reader<'_>| {
             let low = reader.u32().ok()?;
             let high = reader.u32().ok()?;
             Some(u64::from(high) << 32 | u64::from(low))
         };
         Some(RecordHeader {
-            sequence: number()?,
-            incarnation: number()?,
+            sequence: number(&mut reader)?,
+            incarnation: number(&mut reader)?,
             payload_bytes: reader.u32().ok()?,
             payload_checksum: reader.u32().ok()?,
+            commits: number(&mut reader)?,
         })
     }
 

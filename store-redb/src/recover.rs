@@ -1,223 +1,134 @@
-//! Opening a node file: whose it is, what a crash left, what the groups were. Halts on what can not be a torn tail.
+//! Opening a store: what a crash left, what the groups were. Halts on what can not be a torn tail.
 
-use crate::checkpoint::put_identity;
 use crate::codec::{Malformed, Reader, read_entry};
-use crate::disk::Disk;
+use crate::disk::{Disk, Disks};
 use crate::engine::{Engine, Parts};
-use crate::error::OpenError;
+use crate::error::{OpenError, io_error};
 use crate::group_log::{GroupLog, LogIndex, Placed, Row};
-use crate::header::{FORMAT, Header, Position, Remembered};
+use crate::header::{Header, Position, Remembered};
 use crate::lifecycle::{Lifecycle, is_known, is_progress};
-use crate::limits::{BLOCK_BYTES, LOOKAHEAD_BYTES, NEED_BYTES_FIXED};
+use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES};
+use crate::log_file::LogFile;
 use crate::memory::Memory;
-use crate::node_file::{Found, NodeFile, RedbPart, check_identity, io_error};
 use crate::options::{Identity, Options};
 use crate::order::Order;
+use crate::pair::{Pair, write_tables};
 use crate::record::{Born, Event, HEADER_BYTES, Installed, Op, OpId, ParsedWrite, RecordHeader, parse};
 use crate::ring::Ring;
 use crate::span::Piece;
 use crate::store::worker_of;
-use crate::tables::{
-    Base, Broken, CHUNKS, COLD, DATA, GROUPS, IDENTITY, IDENTITY_KEY, TOMBSTONES, split_cold_key, unseal,
-};
+use crate::tables::{Base, Broken, COLD, GROUPS, TOMBSTONES, split_cold_key, unseal};
 use multiraft::{
     Entry, GroupId, Index, Install, Payload, ReplicaId, Restored, RestoredGroup, Split, Tombstone,
 };
-use redb::{
-    Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
-};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Opens a node file on any disk.
-pub(crate) fn recover(
-    disk: Arc<dyn Disk>,
-    identity: Identity,
-    mut options: Options,
-) -> Result<(Engine, Vec<RestoredGroup>), OpenError> {
-    options.check().map_err(OpenError::Options)?;
-    let (file, found) = NodeFile::open(disk)?;
-    let database = match found {
-        Found::New => create(&file, identity, &options)?,
-        Found::Plain => attach(&file, identity, &options)?,
-        Found::Attached(header) => resume(&file, &header, identity, &options)?,
-    };
-    let header = begin_incarnation(&file)?;
-    options.ring_bytes = u64::from(header.segments) * header.segment_bytes;
-    options.segment_bytes = header.segment_bytes;
-
-    let transaction = database.begin_read().map_err(open_error)?;
-    let remembered = read_identity(&database)?;
-    let mut scan = Scan::new(&file, &header, &remembered);
-    scan.load(&transaction)?;
-    scan.run()?;
-    let memories = open_memories(&transaction, &scan.groups, options.workers)?;
-    let rows = std::mem::take(&mut scan.rows);
-    let (mut index, ring, groups) = scan.finish()?;
-    index.find_dead(&transaction, &rows).map_err(open_error)?;
-    file.disk
-        .check()
-        .map_err(|source| io_error("write to the node file", source))?;
-    let engine = Engine::new(Parts {
-        incarnation: header.incarnation,
-        salt: header.salt,
-        file,
-        options,
-        database,
-        index,
-        ring,
-        memories,
-    });
-    Ok((engine, groups))
+/// What a start found, before it counts as one.
+pub(crate) struct Recovered {
+    memories: Vec<Memory>,
+    pair: Pair,
+    index: LogIndex,
+    ring: Ring,
+    groups: Vec<RestoredGroup>,
 }
 
-/// Whose file this is.
-pub(crate) fn whose(disk: Arc<dyn Disk>, options: &Options) -> Result<Identity, OpenError> {
-    let (file, found) = NodeFile::open(disk)?;
-    match found {
-        Found::New => Err(OpenError::Corrupt(
-            "it is empty: no node was ever born here".into(),
-        )),
-        Found::Attached(header) => Ok(header.identity),
-        Found::Plain => Ok(read_identity(&open_redb(&file, options)?)?.identity),
+impl Recovered {
+    /// Opens both files and reads the log.
+    pub(crate) fn find(disks: &Disks, identity: Identity, options: &Options) -> Result<Recovered, OpenError> {
+        let mut pair = Pair::open(disks, identity, options)?;
+        let header = pair.log.header();
+        let transaction = pair.database.begin_read().map_err(open_error)?;
+        let mut scan = Scan::new(&pair.log, &header, &pair.remembered)?;
+        scan.load(&transaction)?;
+        scan.run()?;
+        let memories = open_memories(&transaction, &scan.groups, options.workers)?;
+        let rows = std::mem::take(&mut scan.rows);
+        let (mut index, ring, groups) = scan.finish()?;
+        index.find_dead(&transaction, &rows).map_err(open_error)?;
+        if pair.remembered.is_format_1() {
+            // From here on that version refuses the file: it would take it for one without a log.
+            pair.remembered.commits = 1;
+            write_tables(&pair.database, &pair.remembered)?;
+        }
+        Ok(Recovered {
+            memories,
+            pair,
+            index,
+            ring,
+            groups,
+        })
     }
-}
 
-/// Compares every page of redb's part with its checksum. False: redb had to repair something.
-pub(crate) fn check_pages(disk: Arc<dyn Disk>, options: &Options) -> Result<bool, OpenError> {
-    let (file, _) = NodeFile::open(disk)?;
-    let mut database = open_redb(&file, options)?;
-    database.check_integrity().map_err(open_error)
-}
-
-fn create(file: &Arc<NodeFile>, identity: Identity, options: &Options) -> Result<Database, OpenError> {
-    let random = (options.entropy)().map_err(|source| io_error("read random bytes", source))?;
-    let (file_uuid, salt) = random.split_first_chunk().expect("24 random bytes hold a uuid");
-    let remembered = Remembered {
-        identity,
-        file_uuid: *file_uuid,
-        salt: u64::from_le_bytes(salt.try_into().expect("and a salt")),
-        incarnation: 0,
-        tail: Position {
-            offset: 0,
-            sequence: 1,
-        },
-        reflected: 1,
-    };
-    check_space(file, options.ring_bytes)?;
-    file.attach(&remembered, options)
-        .map_err(|source| io_error("make the log region", source))?;
-    create_tables(file, &remembered, options)
-}
-
-/// A new node needs space for its whole ring; one that stopped cleanly on a disk that filled up since, for a part.
-fn check_space(file: &NodeFile, bytes: u64) -> Result<(), OpenError> {
-    let free = file
-        .space()
-        .map_err(|source| io_error("look for free disk space", source))?
-        .free;
-    let needed = bytes + NEED_BYTES_FIXED;
-    match free >= needed {
-        true => Ok(()),
-        false => Err(OpenError::NoSpace { needed, free }),
+    /// The last stop was a clean one.
+    pub(crate) fn was_closed(&self) -> bool {
+        self.pair.log.header().is_closed
     }
-}
 
-/// redb's part, new and complete.
-fn create_tables(
-    file: &Arc<NodeFile>,
-    remembered: &Remembered,
-    options: &Options,
-) -> Result<Database, OpenError> {
-    let database = open_redb(file, options)?;
-    let write = || -> Result<(), Broken> {
-        let mut transaction = database.begin_write()?;
-        transaction.set_quick_repair(true);
-        transaction.open_table(GROUPS)?;
-        transaction.open_table(TOMBSTONES)?;
-        transaction.open_table(COLD)?;
-        transaction.open_table(DATA)?;
-        transaction.open_table(CHUNKS)?;
-        put_identity(&transaction, remembered)?;
-        Ok(transaction.commit()?)
-    };
-    write().map_err(open_error)?;
-    Ok(database)
-}
+    /// Whether the options ask for a ring of another size, and what the log holds leaves room in that.
+    pub(crate) fn wants_ring_of(&self, options: &Options) -> bool {
+        options.ring_bytes != self.ring.capacity() && self.ring.used() <= options.ring_bytes / 2
+    }
 
-/// A node that stopped cleanly gets a log region again.
-fn attach(file: &Arc<NodeFile>, identity: Identity, options: &Options) -> Result<Database, OpenError> {
-    let database = open_redb(file, options)?;
-    let remembered = read_identity(&database)?;
-    check_identity(remembered.identity, identity)?;
-    check_space(file, options.segment_bytes)?;
-    file.attach(&remembered, options)
-        .map_err(|source| io_error("make the log region", source))?;
-    Ok(database)
-}
+    /// Bytes of the ring that `move_log` makes.
+    pub(crate) fn next_ring_bytes(&self, options: &Options) -> u64 {
+        match self.wants_ring_of(options) {
+            true => options.ring_bytes,
+            false => self.ring.capacity(),
+        }
+    }
 
-/// A node that crashed goes on.
-fn resume(
-    file: &Arc<NodeFile>,
-    header: &Header,
-    identity: Identity,
-    options: &Options,
-) -> Result<Database, OpenError> {
-    check_identity(header.identity, identity)?;
-    if header.incarnation == 0 {
-        file.restart_creation()
-            .map_err(|source| io_error("start over an unfinished creation", source))?;
-        let remembered = Remembered {
-            identity,
-            file_uuid: header.file_uuid,
-            salt: header.salt,
-            incarnation: 0,
-            tail: header.first,
-            reflected: header.first.sequence,
+    /// Makes a new log of the records from the tail on, and closes both files.
+    pub(crate) fn move_log(self, to: Arc<dyn Disk>, options: &Options) -> Result<(), OpenError> {
+        let (old, new) = (
+            self.pair.log.header(),
+            Header::first(&self.pair.remembered, options),
+        );
+        let size = if self.wants_ring_of(options) { &new } else { &old };
+        let header = Header {
+            segment_bytes: size.segment_bytes,
+            segments: size.segments,
+            first: new.first,
+            ..old
         };
-        return create_tables(file, &remembered, options);
+        let guard = Arc::clone(&self.pair.guard);
+        LogFile::create(guard.over(to), header, Some((&self.pair.log, self.ring.live())))?;
+        drop(self);
+        let closed = guard.check();
+        closed.map_err(|source| io_error("close the state file", source))
     }
-    file.clear_hole()
-        .map_err(|source| io_error("clear the space behind redb's part", source))?;
-    let database = open_redb(file, options)?;
-    let remembered = read_identity(&database)?;
-    match remembered.identity == header.identity && remembered.file_uuid == header.file_uuid {
-        true => Ok(database),
-        false => Err(OpenError::Corrupt(
-            "the log region and redb's part belong to different files".into(),
-        )),
+
+    /// Counts this start, durably, before anything can be said; and makes the ring usable.
+    pub(crate) fn begin(mut self, mut options: Options) -> Result<(Engine, Vec<RestoredGroup>), OpenError> {
+        let log = &self.pair.log;
+        log.allocate();
+        if self.ring.ready() == 0 {
+            let filled = log.fill_segment(&|| false);
+            filled.map_err(|source| io_error("fill the log's first segment", source))?;
+            self.ring.grow(log.header().ready_bytes());
+        }
+        // It fails, too, if a write did whose error redb dropped.
+        log.update(|header| (header.incarnation, header.is_closed) = (header.incarnation + 1, false))
+            .map_err(|source| io_error("count this start", source))?;
+        let header = log.header();
+        self.pair.remember_start(header.incarnation)?;
+        // Restarts alone never move the tail, and a smaller ring waits for that.
+        let is_long = self.ring.used() >= options.ring_bytes.min(self.ring.capacity()) / CUT_SHARE;
+        (options.ring_bytes, options.segment_bytes) = (self.ring.capacity(), header.segment_bytes);
+        let engine = Engine::new(Parts {
+            pair: self.pair,
+            options,
+            index: self.index,
+            ring: self.ring,
+            memories: self.memories,
+        });
+        if is_long {
+            engine.shorten_log();
+        }
+        Ok((engine, self.groups))
     }
-}
-
-fn open_redb(file: &Arc<NodeFile>, options: &Options) -> Result<Database, OpenError> {
-    redb::Builder::new()
-        .set_cache_size(options.cache_bytes)
-        .create_with_backend(RedbPart(Arc::clone(file)))
-        .map_err(open_error)
-}
-
-fn read_identity(database: &Database) -> Result<Remembered, OpenError> {
-    let read = || -> Result<_, Broken> {
-        let table = database.begin_read()?.open_table(IDENTITY)?;
-        let row = table
-            .get(IDENTITY_KEY)?
-            .ok_or(Malformed("there is no identity row"))?;
-        Ok(Remembered::decode(unseal(IDENTITY_KEY, row.value())?)?)
-    };
-    read()
-        .map_err(open_error)?
-        .map_err(|found| OpenError::NewerFormat { found, known: FORMAT })
-}
-
-/// Counts this start, durably, before anything can be said; and makes the ring usable.
-fn begin_incarnation(file: &NodeFile) -> Result<Header, OpenError> {
-    if file.header().segments_ready == 0 {
-        file.fill_segment()
-            .map_err(|source| io_error("fill the log's first segment", source))?;
-    }
-    file.update(|header| header.incarnation += 1)
-        .map_err(|source| io_error("count this start", source))?;
-    Ok(file.header())
 }
 
 /// Visits every row of a table, and fails if they are not as many as the table counts: redb does not verify the pages it
@@ -243,9 +154,21 @@ fn each_row<const N: usize>(
 pub(crate) fn open_error(error: impl Into<Broken>) -> OpenError {
     match error.into() {
         Broken::Corrupt(what) => OpenError::Corrupt(what),
-        Broken::Failed(redb::Error::Io(source)) => io_error("open redb's part of the node file", source),
+        Broken::Failed(redb::Error::Io(source)) => io_error("open the state file", source),
         Broken::Failed(error) => OpenError::Corrupt(error.to_string()),
     }
+}
+
+fn older_state(record: u64) -> OpenError {
+    OpenError::Corrupt(format!(
+        "the state file is older than the log: log record {record} was written beside a later one"
+    ))
+}
+
+fn older_log(missing: u64, reflected: u64) -> OpenError {
+    OpenError::Corrupt(format!(
+        "log record {missing} is unreadable, or the log is older than the state file: a checkpoint reflects the records before {reflected}"
+    ))
 }
 
 fn open_memories(
@@ -285,12 +208,14 @@ struct FoundGroup {
 
 /// The walk over the ring.
 struct Scan<'a> {
-    file: &'a NodeFile,
+    file: &'a LogFile,
     header: &'a Header,
     ring: Ring,
     tail: Position,
     /// See `Remembered::reflected`.
     reflected: u64,
+    /// See `Remembered::commits`.
+    commits: u64,
     /// Where the next record is expected.
     at: Position,
     incarnation: u64,
@@ -308,26 +233,29 @@ struct FoundRecord {
 }
 
 impl<'a> Scan<'a> {
-    fn new(file: &'a NodeFile, header: &'a Header, remembered: &Remembered) -> Scan<'a> {
-        let capacity = u64::from(header.segments) * header.segment_bytes;
-        let ready = u64::from(header.segments_ready) * header.segment_bytes;
-        // After a clean stop the same record number is at a new place: the region's first.
-        let tail = match remembered.tail.sequence > header.first.sequence {
-            true => remembered.tail,
-            false => header.first,
+    fn new(file: &'a LogFile, header: &'a Header, remembered: &Remembered) -> Result<Scan<'a>, OpenError> {
+        let tail = match remembered.tail.sequence.cmp(&header.first.sequence) {
+            Ordering::Less => return Err(older_state(header.first.sequence)),
+            // In a log that was moved, the same record is at a new place.
+            Ordering::Equal => header.first,
+            Ordering::Greater => remembered.tail,
         };
-        Scan {
+        if tail.offset > header.ready_bytes() {
+            return Err(older_log(tail.sequence, remembered.reflected));
+        }
+        Ok(Scan {
             file,
             header,
-            ring: Ring::new(capacity, ready, tail.offset),
+            ring: Ring::new(header.ring_bytes(), header.ready_bytes(), tail.offset),
             tail,
             reflected: remembered.reflected,
+            commits: remembered.commits,
             at: tail,
             incarnation: 0,
             groups: BTreeMap::new(),
             lifecycle: Lifecycle::default(),
             rows: Vec::new(),
-        }
+        })
     }
 
     /// Starts from the rows, the cold entries and the tombstones.
@@ -384,6 +312,9 @@ impl<'a> Scan<'a> {
     /// Replays every record from the tail on.
     fn run(&mut self) -> Result<(), OpenError> {
         while let Some(record) = self.next_record()? {
+            if record.header.commits > self.commits {
+                return Err(older_state(record.header.sequence));
+            }
             self.ring.replay(record.offset, record.header.record_bytes());
             self.incarnation = record.header.incarnation;
             let at = Position {
@@ -446,12 +377,6 @@ impl<'a> Scan<'a> {
     /// One write is outstanding at a time: behind a torn record there is none with a larger number. If there is, or if
     /// a checkpoint reflects it, what looks torn was acknowledged once.
     fn check_torn_tail(&self) -> Result<(), OpenError> {
-        if self.at.sequence < self.reflected {
-            return Err(OpenError::Corrupt(format!(
-                "log record {} is unreadable, but a checkpoint reflects the records before {}",
-                self.at.sequence, self.reflected
-            )));
-        }
         for start in [self.at.offset, 0] {
             let end = self.ring.ready().min(start + LOOKAHEAD_BYTES);
             let mut offset = start;
@@ -460,6 +385,9 @@ impl<'a> Scan<'a> {
                     .read_header(offset)
                     .map_err(|source| io_error("read the log", source))?;
                 if let Some(newer) = header.filter(|header| header.sequence > self.at.sequence) {
+                    if newer.commits > self.commits {
+                        return Err(older_state(newer.sequence));
+                    }
                     return Err(OpenError::Corrupt(format!(
                         "log record {} is unreadable, but record {} follows it",
                         self.at.sequence, newer.sequence
@@ -467,6 +395,9 @@ impl<'a> Scan<'a> {
                 }
                 offset += BLOCK_BYTES;
             }
+        }
+        if self.at.sequence < self.reflected {
+            return Err(older_log(self.at.sequence, self.reflected));
         }
         Ok(())
     }
@@ -564,9 +495,9 @@ impl<'a> Scan<'a> {
             .get_mut(&group)
             .ok_or(Malformed("an op of a group that was not born"))?;
         match replica.cmp(&found.log.replica) {
-            std::cmp::Ordering::Less => Ok(None),
-            std::cmp::Ordering::Equal => Ok(Some(found)),
-            std::cmp::Ordering::Greater => Err(Malformed("an op of a replica that was not born")),
+            Ordering::Less => Ok(None),
+            Ordering::Equal => Ok(Some(found)),
+            Ordering::Greater => Err(Malformed("an op of a replica that was not born")),
         }
     }
 

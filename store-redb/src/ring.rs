@@ -1,6 +1,7 @@
 //! Where in the ring a record goes, and which part of the ring is live: arithmetic only, no I/O.
 
 use crate::limits::{BLOCK_BYTES, RESERVE_SHARE};
+use std::ops::Range;
 
 /// What `Ring::place` found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +38,8 @@ impl Ring {
         }
     }
 
-    /// Takes room for a record of `length` bytes at the head. A ring that could grow but may not wraps early.
-    pub(crate) fn place(&mut self, length: u64, may_grow: bool) -> Place {
+    /// Takes room for a record of `length` bytes at the head.
+    pub(crate) fn place(&mut self, length: u64) -> Place {
         if self.lap_end.is_some() {
             // Never up to the tail exactly: head == tail means empty.
             return match self.head + length < self.tail {
@@ -48,7 +49,7 @@ impl Ring {
         }
         if self.head + length <= self.ready {
             self.take(length)
-        } else if self.ready < self.capacity && may_grow {
+        } else if self.ready < self.capacity {
             Place::Grow
         } else if length < self.tail {
             self.wrap();
@@ -117,6 +118,14 @@ impl Ring {
         }
     }
 
+    /// Where the live records lie, in their order.
+    pub(crate) fn live(&self) -> [Range<u64>; 2] {
+        match self.lap_end {
+            None => [self.tail..self.head, 0..0],
+            Some(lap_end) => [self.tail..lap_end, 0..self.head],
+        }
+    }
+
     pub(crate) fn capacity(&self) -> u64 {
         self.capacity
     }
@@ -130,14 +139,12 @@ impl Ring {
     }
 
     /// Bytes of records that certainly find a place before anything is released, the reserve kept free. No record is
-    /// longer than `record_bytes_max`: so much may stay unused at the lap's end. Without growth the lap ends where the
-    /// last segment does that is ready.
-    pub(crate) fn room(&self, record_bytes_max: u64, may_grow: bool) -> u64 {
-        let end = if may_grow { self.capacity } else { self.ready };
+    /// longer than `record_bytes_max`: so much may stay unused at the lap's end.
+    pub(crate) fn room(&self, record_bytes_max: u64) -> u64 {
         let free = match self.lap_end {
             Some(_) => (self.tail - self.head).saturating_sub(BLOCK_BYTES),
             None => {
-                let rest = end - self.head;
+                let rest = self.capacity - self.head;
                 rest.max((rest + self.tail).saturating_sub(record_bytes_max + BLOCK_BYTES))
             }
         };

@@ -37,9 +37,6 @@ impl Engine {
     }
 
     fn ring_room(&self) -> u64 {
-        let may_grow = self.may_fill();
-        lock(&self.ring)
-            .ring
-            .room(self.record_bytes_max() as u64, may_grow)
+        lock(&self.ring).ring.room(self.record_bytes_max() as u64)
     }
 }

@@ -12,10 +12,10 @@ use crate::header::Position;
 use crate::limits::{
     BLOCK_BYTES, PAGE_BYTES, SCRUB_BYTES_MAX, SCRUB_BYTES_MIN, SCRUB_DELAY, SCRUB_NICE, SCRUB_SLICES,
 };
-use crate::node_file::NodeFile;
 use crate::options::Scrubbed;
 use crate::pages::{Commit, DEPTH_MAX, Node, PageRef, RowPlace, Tree, Widths, verify};
 use crate::record::{HEADER_BYTES, RecordHeader};
+use crate::state_file::StateFile;
 use crate::tables::unseal;
 use std::io;
 use std::ops::Range;
@@ -163,16 +163,16 @@ impl Engine {
     }
 
     fn scrub_headers(&self, budget: &mut Budget) -> Result<(), Damage> {
-        let decayed = self.file.decayed_slots()?;
+        let decayed = self.log.decayed_slots()?;
         budget.read += 2 * BLOCK_BYTES;
         match decayed[..] {
             [] => return Ok(()),
             [slot] => {
-                if let Err(error) = self.file.repair_slot(slot) {
+                if let Err(error) = self.log.repair_slot(slot) {
                     self.write_failed("write a header again", &error);
                 }
             }
-            _ => return Err(Damage("both headers of the log region are unreadable".into())),
+            _ => return Err(Damage("both headers of the log are unreadable".into())),
         }
         self.counters.scrub_errors.fetch_add(1, Ordering::Relaxed);
         self.tell_scrub(Scrubbed::Repaired);
@@ -187,19 +187,19 @@ impl Engine {
         which: fn(&Commit) -> Tree,
         row: Option<CheckRow>,
     ) -> Result<bool, Damage> {
-        let head = self.file.head();
+        let head = self.state.head();
         let Some(bytes) = &head.bytes else {
             return Ok(false); // it is being written
         };
         let mut read = || -> Result<bool, Damage> {
             let mut stored = [0; crate::pages::HEADER_BYTES];
-            self.file.read_stored(0, &mut stored)?;
+            self.state.read_stored(0, &mut stored)?;
             if stored != *bytes {
                 return Err(Damage("redb's header is not what was written".into()));
             }
             let commit = Commit::decode(bytes)?;
             let reader = Reader {
-                file: &self.file,
+                file: &self.state,
                 commit: &commit,
                 changes: head.changes,
             };
@@ -207,7 +207,7 @@ impl Engine {
         };
         match read() {
             // Pages of the commit that was read may have been overwritten.
-            Err(_) if self.file.head().changes != head.changes => {
+            Err(_) if self.state.head().changes != head.changes => {
                 budget.see("again", || 0..0);
                 Ok(false)
             }
@@ -243,7 +243,7 @@ impl Engine {
                 continue;
             }
             let mut block = vec![0; BLOCK_BYTES as usize];
-            self.file.read_stored_ring(offset, &mut block)?;
+            self.log.read_stored_ring(offset, &mut block)?;
             budget.read += BLOCK_BYTES;
             let Some(header) = RecordHeader::decode(&block, self.salt).filter(|found| {
                 found.sequence == at.sequence
@@ -271,11 +271,11 @@ impl Engine {
         let first = record.len();
         record.resize(HEADER_BYTES + header.payload_bytes as usize, 0);
         if let Some(rest) = record.get_mut(first..).filter(|rest| !rest.is_empty()) {
-            self.file.read_stored_ring(offset + first as u64, rest)?;
+            self.log.read_stored_ring(offset + first as u64, rest)?;
             budget.read += rest.len() as u64;
         }
         budget.see("log record", || {
-            let start = crate::limits::RING_AT + offset;
+            let start = crate::one_disk::LOG_RING_AT + offset; // as the tests' disk has it
             start..start + record.len() as u64
         });
         match header.matches(&record[HEADER_BYTES..], self.salt) {
@@ -367,7 +367,7 @@ fn unsealed(key: &[u8], row: &[u8]) -> Result<(), Malformed> {
 
 /// Reads pages of one commit.
 struct Reader<'a> {
-    file: &'a NodeFile,
+    file: &'a StateFile,
     commit: &'a Commit,
     changes: u64,
 }
@@ -472,7 +472,7 @@ impl Reader<'_> {
         budget: &mut Budget,
     ) -> Result<(Vec<u8>, Node), Damage> {
         let place = self.commit.place(page)?;
-        if place.end > self.file.redb_bytes() {
+        if place.end > self.file.bytes() {
             return Err(Damage("a page of redb lies behind its end".into()));
         }
         let bytes = usize::try_from(place.end - place.start).expect("redb's pages are at most 4 GiB");

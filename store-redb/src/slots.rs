@@ -70,7 +70,7 @@ impl Engine {
         let mut chores = self.take_chores();
         let done = self.begin_write().and_then(|transaction| {
             run_chores(&transaction, &mut chores)?;
-            Ok(transaction.commit()?)
+            self.commit(transaction, |_| {})
         });
         if let Err(broken) = done {
             self.broken("write a snapshot or delete an old one", broken);

@@ -1,15 +1,15 @@
 //! Space on the disk: what is free, against what the next checkpoints may need at worst. Decides when the state must not grow any
-//! more, when a checkpoint may be tried, when the ring may grow. Knows nothing of commands.
+//! more, and when a checkpoint may be tried. The log has its space from the start. Knows nothing of commands.
 //!
 //! A checkpoint writes copies of the pages that it changes, and the old ones are free only after it. So its need is bounded by
-//! what it changes, and by all that redb's part holds.
+//! what it changes, and by all that the state file holds.
 //!
 //! Even a delete needs space: it must be written before it can free anything. So growth is refused as soon as there might not be
 //! space for two checkpoints: one with what is in memory, and a second one with deletes. While space is short, checkpoints start
 //! at a fraction of the memtables' limit, so that the second one is small.
 //!
 //! The disk is asked for its free space once a second and after every checkpoint; in between the memtables' growth counts against
-//! it. Pages that are free inside redb's part count only once they were counted, which reads the whole part. That is done only
+//! it. Pages that are free inside the state file count only once they were counted, which reads the whole file. That is done only
 //! when the disk's own free space does not suffice, and seldom.
 
 use crate::engine::{Engine, lock};
@@ -20,7 +20,6 @@ use crate::limits::{
 use crate::memory::{Frozen, Size};
 use crate::tables::Broken;
 use multiraft::Space;
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -30,16 +29,14 @@ use std::time::{Duration, Instant};
 pub(crate) struct Watch {
     /// What the disk says.
     free: AtomicU64,
-    /// What a checkpoint can have: free, without what the ring still has to be filled with, and what redb can reuse.
+    /// What a checkpoint can have: what is free, and what redb can reuse.
     available: AtomicU64,
-    /// What redb's part takes on the disk.
+    /// What the state file takes on the disk.
     written: AtomicU64,
     /// Of that, pages that hold nothing, as of the last count.
     reusable: AtomicU64,
     /// An entry of what was frozen last, on average: for the estimate of what is staged.
     entry_bytes: AtomicU64,
-    /// The reserve is taken.
-    is_reserved: AtomicBool,
     /// The checkpoint's thread has work that waits for space.
     pub(crate) is_blocked: AtomicBool,
     /// As last worked out; see `Engine::disk_space`.
@@ -77,7 +74,6 @@ impl Default for Watch {
             written: AtomicU64::new(0),
             reusable: AtomicU64::new(0),
             entry_bytes: AtomicU64::new(2 * crate::limits::MEMTABLE_ENTRY_OVERHEAD),
-            is_reserved: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             state: AtomicU8::new(0),
             counted: Mutex::default(),
@@ -96,7 +92,7 @@ impl Watch {
         self.get(|watch| &watch.free)
     }
 
-    /// Pages inside redb's part that hold nothing, as last counted.
+    /// Pages inside the state file that hold nothing, as last counted.
     pub(crate) fn reusable(&self) -> u64 {
         self.get(|watch| &watch.reusable)
     }
@@ -108,41 +104,23 @@ impl Watch {
 }
 
 impl Engine {
-    /// The file was opened: what an earlier process kept as its reserve is given back, and taken again if there is
-    /// plenty.
-    pub(crate) fn begin_watch(&self) -> io::Result<()> {
-        let found = self.file.space()?;
-        if found.free != u64::MAX {
-            self.file.release_reserve(self.options.memtable_bytes)?;
-        }
-        self.look_at_space();
-        Ok(())
-    }
-
     /// Looks how much space there is. On the checkpoint's thread.
     pub(crate) fn look_at_space(&self) {
         // A disk that can not say it now said it before.
-        let Ok(found) = self.file.space() else { return };
+        let Ok(found) = self.state.space() else { return };
         self.space.free.store(found.free, Ordering::Relaxed);
         if !self.space.is_known() {
             return;
         }
-        let (ready, unfilled) = {
-            let ring = &lock(&self.ring).ring;
-            (ring.ready(), ring.capacity() - ring.ready())
-        };
-        let log_part = ready + 2 * PAGE_BYTES + self.reserved();
-        let written = found.used.saturating_sub(log_part).min(self.file.redb_bytes());
+        let (free, written) = (found.free, found.used.min(self.state.bytes()));
         self.space.written.store(written, Ordering::Relaxed);
-        let free = found.free.saturating_sub(unfilled);
         if free >= self.needed() {
             self.space.reusable.store(0, Ordering::Relaxed);
-        } else {
+        } else if !self.is_hurried.load(Ordering::Relaxed) {
             self.count_pages(written);
         }
         let available = free.saturating_add(self.space.reusable());
         self.space.available.store(available, Ordering::Relaxed);
-        self.keep_reserve();
         self.tell_space();
     }
 
@@ -152,13 +130,12 @@ impl Engine {
             return Space::Ample;
         }
         let available = self.space.get(|watch| &watch.available);
-        let first = self.need(self.work());
-        let (second, with_reserve) = (self.second(), available.saturating_add(self.reserved()));
+        let (first, second) = (self.need(self.work()), self.second());
         let now = if available >= first + second {
             Space::Ample
-        } else if with_reserve >= first + second / 2 {
+        } else if available >= first + second / 2 {
             Space::Short
-        } else if with_reserve >= first {
+        } else if available >= first {
             Space::Low
         } else {
             Space::Gone
@@ -184,13 +161,8 @@ impl Engine {
         }
     }
 
-    /// Whether the ring may get another segment.
-    pub(crate) fn may_fill(&self) -> bool {
-        self.space.free() >= self.options.segment_bytes + NEED_BYTES_FIXED
-    }
-
     /// Whether the checkpoint of what is frozen fits. If it does not, snapshots that are read are ended, for the pages
-    /// that they pin, and the reserve goes.
+    /// that they pin.
     pub(crate) fn may_checkpoint(&self, frozen: &[Arc<Frozen>]) -> bool {
         let tables = frozen.iter().map(|frozen| &frozen.table);
         let pairs = tables.clone().flat_map(|table| table.slots.values());
@@ -228,12 +200,11 @@ impl Engine {
         fits
     }
 
-    /// Whether a checkpoint of everything fits, after which the log is empty.
+    /// Whether a checkpoint of everything in memory fits that moves nothing out of the log.
     pub(crate) fn may_close(&self) -> bool {
         self.look_at_space();
-        let log_bytes = lock(&self.ring).ring.used();
         self.fits(Work {
-            log_bytes,
+            log_bytes: 0,
             ..self.work()
         })
     }
@@ -259,7 +230,6 @@ impl Engine {
             return true;
         }
         self.abort_snapshots(Duration::ZERO);
-        self.release_reserve();
         self.look_at_space();
         fits()
     }
@@ -295,7 +265,7 @@ impl Engine {
         changed.min(written) + added + allocator + NEED_BYTES_FIXED
     }
 
-    /// Counts what redb can reuse. Reads all of redb's part, so it is repeated only when something changed and the
+    /// Counts what redb can reuse. Reads the whole state file, so it is repeated only when something changed and the
     /// last count is long ago, compared with what it took.
     fn count_pages(&self, written: u64) {
         let checkpoints = self.counters.checkpoints.load(Ordering::Relaxed);
@@ -323,31 +293,6 @@ impl Engine {
         let stats = transaction.stats()?;
         transaction.abort()?;
         Ok(stats.allocated_pages() * stats.page_size() as u64)
-    }
-
-    /// Bytes of the reserve, while it is taken.
-    fn reserved(&self) -> u64 {
-        match self.space.is_reserved.load(Ordering::Relaxed) {
-            true => self.options.memtable_bytes,
-            false => 0,
-        }
-    }
-
-    /// Takes the reserve while there is plenty.
-    fn keep_reserve(&self) {
-        let reserve = self.options.memtable_bytes;
-        let is_plenty = self.space.free() >= self.needed() + 2 * reserve;
-        if is_plenty && self.reserved() == 0 && self.file.take_reserve(reserve).is_ok() {
-            self.space.is_reserved.store(true, Ordering::Relaxed);
-        }
-    }
-
-    fn release_reserve(&self) {
-        if self.space.is_reserved.swap(false, Ordering::Relaxed)
-            && let Err(error) = self.file.release_reserve(self.options.memtable_bytes)
-        {
-            self.write_failed("release the reserved space", &error);
-        }
     }
 
     fn tell_space(&self) {

@@ -1,14 +1,17 @@
-//! The public face: opens a node file, starts its threads, hands out the workers' parts, stops cleanly.
+//! The public face: opens a store, starts its threads, hands out the workers' parts, stops cleanly.
 
 use crate::committer::Committed;
-use crate::disk::{Disk, FileDisk};
+use crate::convert::{convert, rehearse};
+use crate::disk::{Disk, Disks};
 use crate::engine::{Engine, lock};
 use crate::error::OpenError;
+use crate::files::Files;
 use crate::install::Staging;
-use crate::node_file::io_error;
+use crate::log_file::length_of;
+use crate::one_disk::{MARKER_AT, split};
 use crate::options::{Identity, Options};
 use crate::record::RECORD_OVERHEAD_MAX;
-use crate::recover::recover;
+use crate::recover::Recovered;
 use crate::snapshot::{NoSnapshot, Snapshot};
 use crate::state::WorkerState;
 use crate::storage::WorkerStorage;
@@ -16,17 +19,12 @@ use crate::stream::Door;
 use multiraft::{CompletionSink, GroupId, RestoredGroup, SnapshotStaging, Space};
 use redb::Database;
 use std::collections::BTreeMap;
-use std::fs::{OpenOptions, TryLockError};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
-/// Permissions of a new node file: its owner's alone. An existing file keeps what it has.
-const FILE_MODE: u32 = 0o600;
-
-/// An open node file.
+/// The open files of a node.
 #[derive(Debug)]
 pub struct Store {
     pub(crate) engine: Arc<Engine>,
@@ -50,12 +48,12 @@ pub struct Opened {
     pub file_uuid: [u8; 16],
 }
 
-/// How a clean stop ended.
+/// How a clean stop ended. Either way both files are closed, and any redb tool opens the state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closed {
-    /// Everything is in redb and the log region is gone: any redb tool opens the file.
+    /// The state file holds everything that was applied.
     Plain,
-    /// The log region is kept, because the state of some group was not known to be complete. Nothing is lost.
+    /// The next start applies again what came after the last checkpoint. Nothing is lost.
     WithLog,
 }
 
@@ -82,13 +80,13 @@ pub struct Stats {
     pub ring_bytes: u64,
     /// Applied bytes that no checkpoint holds yet.
     pub memtable_bytes: u64,
-    /// Length of the redb part of the file.
+    /// Length of the state file.
     pub redb_bytes: u64,
     /// Disk space: whether the state may grow.
     pub space: Space,
     /// Bytes free on the disk; `u64::MAX`: not known.
     pub free_bytes: u64,
-    /// Bytes in free pages of redb's part; counted only when `free_bytes` does not suffice.
+    /// Bytes in free pages of the state file; counted only when `free_bytes` does not suffice.
     pub reusable_bytes: u64,
     /// Bytes of both that must be there for the state to grow.
     pub needed_bytes: u64,
@@ -125,31 +123,42 @@ pub fn divide(groups: Vec<RestoredGroup>, workers: usize) -> Vec<Vec<RestoredGro
 }
 
 impl Store {
-    /// Opens or creates the node file. When it returns, the new incarnation is durable.
+    /// Opens or creates the store whose state file is `path`; see [`Files::beside`] for its log. Where there is no such file a new
+    /// store begins, and a `path.log` that is left over becomes `path.log.old`.
     pub fn open(path: &Path, identity: Identity, options: Options) -> Result<Opened, OpenError> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(FILE_MODE)
-            .open(path);
-        let file = file.map_err(|source| io_error(&format!("open {}", path.display()), source))?;
-        match file.try_lock() {
-            Ok(()) => Store::open_on(Arc::new(FileDisk::new(file)), identity, options),
-            Err(TryLockError::WouldBlock) => Err(OpenError::Locked(path.to_path_buf())),
-            Err(TryLockError::Error(source)) => Err(io_error(&format!("lock {}", path.display()), source)),
-        }
+        let files = Files::beside(path);
+        files.set_orphan_aside()?;
+        Store::open_files(&files, identity, options)
     }
 
-    /// Opens or creates a node file on any disk.
+    /// Opens or creates a store, and converts one of format 1. When it returns, the new incarnation is durable.
+    pub fn open_files(files: &Files, identity: Identity, options: Options) -> Result<Opened, OpenError> {
+        options.check().map_err(OpenError::Options)?;
+        Store::begin(files.recover(identity, &options)?, options)
+    }
+
+    /// The same on any two disks. The log keeps the size that it was made with.
+    pub fn open_disks(disks: &Disks, identity: Identity, options: Options) -> Result<Opened, OpenError> {
+        options.check().map_err(OpenError::Options)?;
+        convert(disks, identity, &options)?;
+        Store::begin(Recovered::find(disks, identity, &options)?, options)
+    }
+
+    /// The same on one disk, which must be able to have holes: the log lies at 1 TiB, and the state may not grow beyond that.
+    /// No redb tool opens such a disk.
     pub fn open_on(disk: Arc<dyn Disk>, identity: Identity, options: Options) -> Result<Opened, OpenError> {
-        let (engine, groups) = recover(disk, identity, options)?;
-        engine
-            .begin_watch()
-            .map_err(|source| io_error("look for free disk space", source))?;
+        options.check().map_err(OpenError::Options)?;
+        if (1..MARKER_AT).contains(&length_of(&*disk)?) {
+            rehearse(&disk, identity, &options)?;
+        }
+        Store::open_disks(&split(disk)?, identity, options)
+    }
+
+    fn begin(recovered: Recovered, options: Options) -> Result<Opened, OpenError> {
+        let (engine, groups) = recovered.begin(options)?;
+        engine.look_at_space();
         let incarnation = engine.incarnation;
-        let file_uuid = engine.file.header().file_uuid;
+        let file_uuid = engine.log.header().file_uuid;
         let last_record = engine.last_record();
         let store = Store {
             engine: Arc::new(engine),
@@ -260,16 +269,24 @@ impl Store {
         WorkerState::new(Arc::clone(&self.engine), worker)
     }
 
-    /// Stops cleanly: makes queued batches durable, writes a last checkpoint, removes the log region. Call it after
-    /// the workers stopped; blocks.
+    /// Stops cleanly: makes queued batches durable, writes a last checkpoint, closes both files. Call it after the workers
+    /// stopped; blocks.
     pub fn close(self) -> Closed {
         self.stop_threads();
         while self.engine.commit_once() == Committed::One {}
-        if !self.engine.final_checkpoint() {
-            return Closed::WithLog;
+        let is_complete = self.engine.final_checkpoint();
+        self.engine.close_files();
+        if is_complete {
+            Closed::Plain
+        } else {
+            Closed::WithLog
         }
-        self.engine.close_plain();
-        Closed::Plain
+    }
+
+    /// As [`Store::close`], within a moment: a checkpoint that would take longer is not begun, or given up.
+    pub fn close_soon(self) -> Closed {
+        self.engine.is_hurried.store(true, Ordering::Relaxed);
+        self.close()
     }
 
     /// The largest payload of an entry that this file's ring takes: appending a larger one ends the process.
@@ -302,7 +319,7 @@ impl Store {
             ring_used_bytes,
             ring_bytes,
             memtable_bytes: self.engine.memtable_bytes(),
-            redb_bytes: self.engine.file.redb_bytes(),
+            redb_bytes: self.engine.state.bytes(),
             space: self.engine.disk_space(),
             free_bytes: self.engine.space.free(),
             reusable_bytes: self.engine.space.reusable(),
@@ -335,7 +352,7 @@ impl Drop for Store {
     /// Not a clean stop: what was not committed is not committed, the next open replays the log.
     fn drop(&mut self) {
         self.stop_threads();
-        self.engine.file.disk.end_watch();
+        self.engine.guard.end_watch();
         if let Some(guard) = lock(&self.guard).take() {
             let _ = guard.join();
         }
@@ -347,8 +364,8 @@ impl Engine {
         lock(&self.index).durable.sequence - 1
     }
 
-    /// After the final checkpoint: redb closes its part, then the log region goes.
-    fn close_plain(&self) {
+    /// redb closes its file, then the log says so.
+    pub(crate) fn close_files(&self) {
         for worker in 0..self.options.workers {
             self.memory(worker).base = None;
         }
@@ -357,11 +374,14 @@ impl Engine {
             .write()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        if let Some(Err(error)) = database.map(Database::close) {
-            self.write_failed("close redb's part of the node file", &error);
+        match database.map_or(Ok(()), Database::close) {
+            Ok(()) => {}
+            // redb commits when it closes. Without that the files are as after a crash.
+            Err(_) if self.disk_space() == Space::Gone => return,
+            Err(error) => self.write_failed("close the state file", &error),
         }
-        if let Err(error) = self.file.detach() {
-            self.write_failed("remove the log region", &error);
+        if let Err(error) = self.log.update(|header| header.is_closed = true) {
+            self.write_failed("close the log", &error);
         }
     }
 
@@ -370,7 +390,7 @@ impl Engine {
         loop {
             let ready = {
                 let mut state = lock(&self.ring);
-                while !state.ring.grows_soon(self.options.segment_bytes) || !self.may_fill() {
+                while !state.ring.grows_soon(self.options.segment_bytes) {
                     if self.is_stopping() {
                         return;
                     }
@@ -384,7 +404,7 @@ impl Engine {
             if self.is_stopping() {
                 return;
             }
-            self.fill_once(ready);
+            self.fill_once(ready, &|| self.is_stopping());
         }
     }
 }

@@ -208,7 +208,7 @@ def measure(node, noise, megabytes, first, held):
         node.start()
         ready = node.wait(node.is_ready)
         first_get = node.wait(lambda: holds(wanted))
-        file_bytes = os.stat(f"{node.directory}/data/node.redb").st_blocks * 512
+        file_bytes = os.stat(f"{node.directory}/data/state.redb").st_blocks * 512
         row = {
             "megabytes": megabytes,
             "seconds": round(ready, 3),

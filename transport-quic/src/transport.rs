@@ -34,7 +34,7 @@ use tokio::sync::{Semaphore, watch};
 pub struct Config {
     /// Our certificate, its key and the CA. Their names say which node of which cluster we are.
     pub credentials: Credentials,
-    /// This process's incarnation, from the node file. A peer takes the higher one for the living one.
+    /// This process's incarnation, from the store. A peer takes the higher one for the living one.
     pub incarnation: u64,
     /// Where to listen, for nodes and clients alike. Port 0 takes a free one.
     pub listen: SocketAddr,

@@ -1,4 +1,4 @@
-//! Audits over a real node file: the checksum is that of the state, whatever became of the process that holds it, and a state
+//! Audits over a real store: the checksum is that of the state, whatever became of the process that holds it, and a state
 //! that is different is found and stays barred.
 
 use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};

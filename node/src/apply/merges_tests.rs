@@ -1,4 +1,4 @@
-//! Ranges that merge over a real node file: a split is taken back, and every key, count, deadline and version is as it was. Crashes come
+//! Ranges that merge over a real store: a split is taken back, and every key, count, deadline and version is as it was. Crashes come
 //! in between.
 
 use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};

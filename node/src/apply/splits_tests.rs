@@ -1,4 +1,4 @@
-//! Ranges that split over a real node file: who has which keys, counts and deadlines, and what crashes leave.
+//! Ranges that split over a real store: who has which keys, counts and deadlines, and what crashes leave.
 
 use super::tests::{NodeFile, birth};
 use super::*;

@@ -1,4 +1,4 @@
-//! The machine over a real node file passes multiraft's suite: real files, real threads, real crashes but for power.
+//! The machine over a real store passes multiraft's suite: real files, real threads, real crashes but for power.
 
 use super::*;
 use crate::kv::{Command, Condition, Lifetime, Query, Scan, Slice};

@@ -8,16 +8,13 @@ use multiraft::GroupId;
 use serde_json::{Map, Value};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use store_redb::{Cell, Cells, Offline, OpenError, Section};
+use store_redb::{Cell, Cells, Files, Offline, OpenError, Section};
 
 mod recover;
 
-/// The node file's name in a data directory.
-pub(crate) const NODE_FILE: &str = "node.redb";
-
 #[derive(Debug, Subcommand)]
 pub(super) enum DebugCommand {
-    /// Look into the node file of a stopped node.
+    /// Look into the state file and the log of a stopped node.
     #[command(subcommand)]
     Store(StoreCommand),
     /// Bring back ranges that lost the majority of their replicas for good.
@@ -52,12 +49,35 @@ pub(super) enum StoreCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct FileArguments {
-    /// A node file, or the data directory that holds it.
+    /// A node's data directory, or the state file in it.
     #[arg(value_name = "PATH")]
     path: PathBuf,
+    #[command(flatten)]
+    log: LogDirectory,
 }
 
-/// A part of a node file.
+#[derive(Debug, Default, Args)]
+struct LogDirectory {
+    /// The node's storage.log_dir, if it has one.
+    #[arg(long, value_name = "DIR")]
+    log_dir: Option<PathBuf>,
+}
+
+impl LogDirectory {
+    /// The files that a path stands for.
+    fn files(&self, path: &Path) -> Files {
+        let files = match path.is_dir() {
+            true => Files::in_directory(path),
+            false => Files::beside(path),
+        };
+        match &self.log_dir {
+            Some(directory) => files.with_log_in(directory),
+            None => files,
+        }
+    }
+}
+
+/// A part of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum TableName {
     /// Records of the log that a start replays.
@@ -93,9 +113,9 @@ pub(super) fn run(command: &DebugCommand, output: Format) -> Result<(), Failure>
 
 fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
     match command {
-        StoreCommand::Check(file) => check(&file.path, output),
+        StoreCommand::Check(file) => check(&file.log.files(&file.path), output),
         StoreCommand::Stats(file) => {
-            let found = open(&file.path)?.stats().map_err(failure)?;
+            let found = open(&file.log.files(&file.path))?.stats().map_err(failure)?;
             output::print(&render_facts("StoreStats", &found, output));
             Ok(())
         }
@@ -114,7 +134,7 @@ fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
                     false => ControlFlow::Break(()),
                 }
             };
-            let offline = open(&file.path)?;
+            let offline = open(&file.log.files(&file.path))?;
             offline
                 .dump(table.section(), group.map(GroupId), &mut take)
                 .map_err(failure)?;
@@ -138,36 +158,39 @@ fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
 }
 
 /// What was found is printed even if something is wrong; the failure follows on stderr.
-fn check(path: &Path, output: Format) -> Result<(), Failure> {
-    let (found, problems) = open(path)?.check().map_err(failure)?;
+fn check(files: &Files, output: Format) -> Result<(), Failure> {
+    let offline = open(files)?;
+    let (found, problems) = offline.check().map_err(failure)?;
     output::print(&render_facts("StoreCheck", &found, output));
-    match problems.as_slice() {
-        [] => Ok(()),
-        problems => Err(Failure::new(Code::Corruption, problems.join("; ")).hint(DAMAGED)),
+    if !problems.is_empty() {
+        return Err(Failure::new(Code::Corruption, problems.join("; ")).hint(DAMAGED));
     }
-}
-
-const DAMAGED: &str = "do not start this node: move its data directory away and let the cluster replace it";
-
-fn open(path: &Path) -> Result<Offline, Failure> {
-    let file = match path.is_dir() {
-        true => path.join(NODE_FILE),
-        false => path.to_path_buf(),
-    };
-    if matches!(file.try_exists(), Ok(false)) {
-        let message = format!("there is no node file {}", file.display());
-        return Err(
-            Failure::new(Code::NotFound, message).hint("name a node file, or a node's data directory")
+    if !offline.was_closed() && output != Format::Json {
+        output::remark(
+            "these files were not closed: their node crashed, or they were copied while it ran. Such a copy lacks what the node \
+             wrote since, and is no backup",
         );
     }
-    Offline::open(&file).map_err(failure)
+    Ok(())
+}
+
+const DAMAGED: &str = "start no node on these files. If its log lies elsewhere, name it with --log-dir; if they are a node's own \
+                       and whole, move them away and let the cluster replace it";
+
+fn open(files: &Files) -> Result<Offline, Failure> {
+    if files.unconverted().is_none() && matches!(files.state.try_exists(), Ok(false)) {
+        let message = format!("there is no state file {}", files.state.display());
+        return Err(Failure::new(Code::NotFound, message).hint("name a node's data directory"));
+    }
+    Offline::open_files(files).map_err(failure)
 }
 
 fn failure(error: OpenError) -> Failure {
     match &error {
         OpenError::Locked(path) => {
             let message = format!("a running node holds {}", path.display());
-            Failure::new(Code::Conflict, message).hint("stop the node first, or look at a copy of the file")
+            Failure::new(Code::Conflict, message)
+                .hint("stop the node first; while it runs, its scrubber checks the files")
         }
         OpenError::Corrupt(what) => Failure::new(Code::Corruption, what.clone()).hint(DAMAGED),
         OpenError::NewerFormat { .. } => Failure::new(Code::NewerFormat, error.to_string()),
@@ -281,24 +304,24 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_there_is_not_found() {
-        let failure = open("/nonexistent/node.redb".as_ref()).expect_err("there is none");
+        let failure = open(&Files::beside("/nonexistent/node.redb".as_ref())).expect_err("there is none");
         assert_eq!(failure.code, Code::NotFound);
     }
 
     #[test]
     fn a_file_in_use_is_refused_and_a_free_one_is_not() {
         let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join(NODE_FILE);
+        let files = Files::in_directory(directory.path());
         let identity = store_redb::Identity {
             cluster: store_redb::ClusterId([1; 16]),
             node: multiraft::NodeId(3),
         };
         let options = store_redb::Options::new(1).with_ring(1 << 20);
-        let opened = store_redb::Store::open(&path, identity, options).expect("a new file");
-        let failure = open(directory.path()).expect_err("it is in use");
+        let opened = store_redb::Store::open_files(&files, identity, options).expect("a new file");
+        let failure = open(&files).expect_err("it is in use");
         assert_eq!(failure.code, Code::Conflict);
         drop(opened);
-        let (found, problems) = open(directory.path()).expect("free").check().expect("sound");
+        let (found, problems) = open(&files).expect("free").check().expect("sound");
         assert_eq!(problems, Vec::<String>::new());
         assert!(
             found.contains(&("stopped", Cell::Text("by a crash".to_string()))),

@@ -111,7 +111,7 @@ fn abort_on_panic() {
         }
         if let Some(place) = panic.location().filter(|place| is_in_redb(place.file())) {
             let message = format!(
-                "the node file is damaged (redb cannot make sense of a page, {}:{}); do not restart this node: move \
+                "the store is damaged (redb cannot make sense of a page, {}:{}); do not restart this node: move \
                  its data directory away and let the cluster replace it",
                 place.file(),
                 place.line()

@@ -1,7 +1,7 @@
-//! Which process may speak for a node, besides what its certificate says. It must have the node file that is known under the
+//! Which process may speak for a node, besides what its certificate says. It must have the state file that is known under the
 //! node's id, be the newest start of that file, and belong to a cluster that began as this one did.
 //!
-//! Every hello carries the uuid of the node file and a checksum of what the cluster began with, and each node writes down whom it
+//! Every hello carries the uuid of the state file and a checksum of what the cluster began with, and each node writes down whom it
 //! met (`cluster_file.rs`). So an emptied, copied or rolled-back disk is refused by everyone who relied on it, also while the
 //! meta group has no quorum.
 
@@ -24,7 +24,7 @@ pub(crate) const RULES: u16 = PLACEMENT_RULES;
 pub(crate) struct Introduction {
     /// What the cluster began with, as a checksum: alike on all its nodes, those that joined later included.
     pub(crate) origin: u32,
-    /// The uuid of the node file.
+    /// The uuid of the state file.
     pub(crate) file: u128,
     /// The newest rules it applies commands by.
     pub(crate) rules: u16,

@@ -1,4 +1,4 @@
-//! What a start begins with: the ranges that the node file holds and, for as long as not all of them are born, what the
+//! What a start begins with: the ranges that the store holds and, for as long as not all of them are born, what the
 //! cluster was founded with. After the first start the options say nothing about ranges any more.
 
 use crate::cluster::admission;
@@ -82,7 +82,7 @@ impl Bootstrap {
     }
 }
 
-/// The ranges in the node file. A replica that was made by a member's first message and got no snapshot before the process
+/// The ranges in the store. A replica that was made by a member's first message and got no snapshot before the process
 /// ended has no descriptor yet: it is no range here until then.
 fn described(stored: &[RestoredGroup]) -> Result<Vec<RangeDescriptor>, Failure> {
     let stored = stored.iter().filter(|group| !group.descriptor.is_empty());
@@ -92,7 +92,7 @@ fn described(stored: &[RestoredGroup]) -> Result<Vec<RangeDescriptor>, Failure> 
         .map_err(|error| Failure::new(Code::Corruption, error.to_string()))
 }
 
-/// Writes down that all births are done, once a checkpoint holds them: from then on a replica that is not in the node file
+/// Writes down that all births are done, once a checkpoint holds them: from then on a replica that is not in the store
 /// was removed, and must not come back. Until then every start orders what is missing.
 pub(crate) async fn confirm(born: Vec<Raft>, cluster_file: Arc<ClusterFile>) {
     for raft in born {

@@ -211,10 +211,10 @@ impl Clocks {
                 clocks.insert(node, shown_ahead(then, Stamp(heard.heartbeat.clock)));
             }
         }
-        if let Some(middle) = agreed(&clocks) {
-            let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
-            let believed = step.believed(middle, agreed(&times), Instant::now());
-            wall.believe(now, believed, RIGHT_MS);
+        let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        match agreed(&clocks).map(|middle| step.believed(middle, agreed(&times), Instant::now())) {
+            Some(believed) => wall.believe(now, believed, RIGHT_MS),
+            None => *step = Step::default(),
         }
         let (_, compared) = compare(&clocks).expect("this node has a clock");
         let (ahead_ms, _) = compared[&self.node];

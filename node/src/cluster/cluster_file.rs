@@ -1,6 +1,6 @@
-//! What a node remembers of its cluster beside its node file: what the cluster began with, and where the others are. One small
+//! What a node remembers of its cluster beside its store: what the cluster began with, and where the others are. One small
 //! JSON file, replaced whole: a crash leaves the old text or the new one. It does not say who is a member of which group: that is
-//! in the node file.
+//! in the store.
 
 use crate::cluster::admission::RULES;
 use crate::cluster::disk_history::{STARTS_MAX, Start, short};
@@ -78,7 +78,7 @@ pub(crate) struct Notes {
 /// A node that said hello, or that the meta group knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Met {
-    /// The uuid of its node file, as hex digits. It never changes: another file needs another node id.
+    /// The uuid of its state file, as hex digits. It never changes: another file needs another node id.
     pub(crate) file: String,
     /// The highest incarnation it was seen with.
     pub(crate) incarnation: u64,
@@ -238,7 +238,7 @@ impl ClusterFile {
         })
     }
 
-    /// The node file was opened, and found so: this start is remembered. Returns the last ones. The error: the file is older than
+    /// The store was opened, and found so: this start is remembered. Returns the last ones. The error: the file is older than
     /// this file, or what it holds must not be used.
     pub(crate) fn begin(&self, incarnation: u64, record: u64) -> Result<Vec<Start>, Failure> {
         let notes = self.lock().clone();
@@ -258,7 +258,7 @@ impl ClusterFile {
             && (last.incarnation >= incarnation || last.record > record)
         {
             let message = format!(
-                "the node file is older than {} beside it, which knows of start {} with record {} of the log (this would be \
+                "the store is older than {} beside it, which knows of start {} with record {} of the log (this would be \
                  start {incarnation} with record {record}): it was copied or rolled back, and has forgotten what the node \
                  promised",
                 self.path.display(),

@@ -25,7 +25,7 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// What a node says that wants to join. Fields are only ever appended, and an older version leaves the last ones out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Newcomer {
-    /// The uuid of its node file.
+    /// The uuid of its state file.
     pub(crate) file: u128,
     /// How it presents itself.
     pub(crate) member: Member,

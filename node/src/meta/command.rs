@@ -23,7 +23,7 @@ pub enum Command {
     },
     /// A node joins, or joins again with the same file. Answers `Done`.
     Join {
-        /// The uuid of its node file.
+        /// The uuid of its state file.
         file: u128,
         /// How it presents itself.
         member: Member,

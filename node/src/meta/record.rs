@@ -85,7 +85,7 @@ impl fmt::Display for NodeState {
 pub struct NodeRecord {
     /// How it presented itself last.
     pub member: Member,
-    /// The uuid of its node file; None until it joins. It never changes: another file needs another node id.
+    /// The uuid of its state file; None until it joins. It never changes: another file needs another node id.
     pub file: Option<u128>,
     /// How far it has come.
     pub state: NodeState,

@@ -133,7 +133,7 @@ pub(super) fn range_ending_at(end: Option<&[u8]>) -> Bytes {
     key.freeze()
 }
 
-/// The row at this key. A row that cannot be read was written by a newer version or by no version at all; the node file's
+/// The row at this key. A row that cannot be read was written by a newer version or by no version at all; the store's
 /// checksums exclude damage.
 pub(super) fn get<T: DeserializeOwned, S: State + ?Sized>(state: &S, key: &[u8]) -> Option<T> {
     state.get(key).map(|row| decode(&row))

@@ -35,6 +35,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("split_keys", "g,n,t"),
     ("certs.cert", "./certs/node-1.crt"),
     ("certs.key", "./certs/node-1.key"),
+    ("storage.log_dir", "/mnt/fast/flotilla"),
     ("resp.password", "a long secret"),
 ];
 

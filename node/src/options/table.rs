@@ -114,7 +114,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "data_dir",
         form: "DIR",
         default: "./flotilla-data",
-        doc: "Directory of the node file. Belongs to this node alone; created when missing.",
+        doc: "Directory of the state file, the log and what the node knows of its cluster. Belongs to this node alone; created when missing.",
         scope: Scope::Node,
         set: |o, v| nonempty(v).map(|v| o.data_dir = v.into()),
     },
@@ -248,12 +248,21 @@ pub const TABLE: &[OptionSpec] = &[
         set: |o, v| values::count(v, 1, 64).map(|n| o.workers = n as usize),
     },
     OptionSpec {
+        key: "storage.log_dir",
+        form: "DIR",
+        default: "",
+        doc: "Directory of the file `log`, if not `data_dir`: on a device of its own, checkpoints do not delay writes. Belongs to this \
+              node alone; created when missing. To change it, stop the node and move the file.",
+        scope: Scope::Node,
+        set: |o, v| nonempty(v).map(|v| o.storage.log_dir = Some(v.into())),
+    },
+    OptionSpec {
         key: "storage.ring_bytes",
         form: SIZE,
         default: "1GiB",
-        doc: "Size of the log ring, allocated at the first start. A change takes effect at the first start after a clean stop. An \
-              eighth of it bounds one write (MSET, batch), so give all nodes the same: a node whose ring is too small for an entry \
-              stays behind.",
+        doc: "Size of the log, allocated at the first start. A change takes effect at the first start at which the log fills no more \
+              than half of the new size. An eighth of it bounds one write (MSET, batch), so give all nodes the same: a node whose \
+              ring is too small for an entry stays behind.",
         scope: Scope::Any,
         set: |o, v| size(v, 16 * MIB, TIB).map(|n| o.storage.ring_bytes = n),
     },
@@ -269,7 +278,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.cache_bytes",
         form: SIZE,
         default: "64MiB",
-        doc: "Page cache of the node file. Should hold its branch pages.",
+        doc: "Page cache of the state file. Should hold its branch pages.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, TIB).map(|n| o.storage.cache_bytes = n),
     },
@@ -287,8 +296,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.scrub_rate",
         form: SIZE,
         default: "4MiB",
-        doc: "Bytes per second that the scrubber reads at most; 0: off. While the node runs, it compares everything in the node \
-              file with its checksums, and ends the node with code 71 when something is damaged. Without it, damage in what \
+        doc: "Bytes per second that the scrubber reads at most; 0: off. While the node runs, it compares everything in the state \
+              file and the log with its checksums, and ends the node with code 71 when something is damaged. Without it, damage in what \
               nobody reads goes unnoticed. docs/operations.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, TIB).map(|n| o.storage.scrub_rate = n),

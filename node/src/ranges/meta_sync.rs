@@ -42,7 +42,7 @@ pub(crate) struct MetaSync {
     pub(crate) client: MetaClient,
     /// How this node presents itself.
     pub(crate) member: Member,
-    /// The uuid of its node file.
+    /// The uuid of its state file.
     pub(crate) file: u128,
     /// What the cluster began with, if this node did, too.
     pub(crate) founding: Option<Founding>,

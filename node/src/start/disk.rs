@@ -1,4 +1,4 @@
-//! Opens the node file: what the store is told, and what the node's log and metrics hear of it.
+//! Opens the store: what it is told, and what the node's log and metrics hear of it.
 
 use crate::exit::{Code, Failure};
 use crate::log;
@@ -10,21 +10,23 @@ use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
-use store_redb::{OpenError, Opened, Scrubbed, Store};
+use std::time::Instant;
+use store_redb::{Files, OpenError, Opened, Scrubbed, Store};
 
-/// The node file's name in the data directory.
-pub(crate) const FILE: &str = "node.redb";
+/// Where the node's state and log lie.
+pub(crate) fn files(data_dir: &Path, log_dir: Option<&Path>) -> Files {
+    Files::in_directory(data_dir).with_log_in(log_dir.unwrap_or(data_dir))
+}
 
-/// Opens the node file, or makes it.
+/// Opens the store, or makes it.
 pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
-    let directory = &plan.options.data_dir;
-    make_data_dir(directory).map_err(|error| {
-        refused(
-            directory,
-            format!("cannot create {}: {error}", directory.display()),
-            &error,
-        )
-    })?;
+    let (directory, log_dir) = (&plan.options.data_dir, plan.options.storage.log_dir.as_deref());
+    for directory in std::iter::once(&**directory).chain(log_dir) {
+        make_data_dir(directory).map_err(|error| {
+            let message = format!("cannot create {}: {error}", directory.display());
+            refused(directory, message, &error)
+        })?;
+    }
     let identity = store_redb::Identity {
         cluster: store_redb::ClusterId(plan.credentials.cluster.0),
         node: plan.options.node_id,
@@ -43,19 +45,43 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
         fatal: log::exit,
         ..plan.store.clone()
     };
-    Store::open(&directory.join(FILE), identity, options).map_err(|error| {
-        let code = match error.code() {
-            71 => Code::Corruption,
-            72 => Code::Identity,
-            73 => Code::NewerFormat,
-            75 => Code::Configuration,
-            _ => Code::WriteFailed,
-        };
-        match &error {
-            OpenError::Io { source, .. } => refused(directory, error.to_string(), source),
-            _ => Failure::new(code, error.to_string()),
-        }
-    })
+    let (files, begun) = (files(directory, log_dir), Instant::now());
+    let unconverted = files.unconverted();
+    if let Some(file) = &unconverted {
+        tracing::info!(node, file = %file.display(), "converting the node file to format 2; older versions cannot open it afterwards");
+    }
+    let opened =
+        Store::open_files(&files, identity, options).map_err(|error| failure(&error, directory, log_dir))?;
+    if unconverted.is_some() {
+        let (state, log, took) = (files.state.display(), files.log.display(), begun.elapsed());
+        tracing::info!(node, %state, %log, ?took, "converted the node file");
+    }
+    let (ring_bytes, asked) = (opened.store.stats().ring_bytes, plan.store.ring_bytes);
+    if ring_bytes != asked {
+        tracing::warn!(
+            node,
+            ring_bytes,
+            asked,
+            "the log keeps its size until a later start: it holds too much for storage.ring_bytes, or the disk has no space for both"
+        );
+    }
+    Ok(opened)
+}
+
+fn failure(error: &OpenError, data_dir: &Path, log_dir: Option<&Path>) -> Failure {
+    let code = match error.code() {
+        71 => Code::Corruption,
+        72 => Code::Identity,
+        73 => Code::NewerFormat,
+        75 => Code::Configuration,
+        _ => Code::WriteFailed,
+    };
+    let OpenError::Io { action, source } = error else {
+        return Failure::new(code, error.to_string());
+    };
+    let is_of_log = action.ends_with("log") || action.ends_with("log.new") || action.contains("the log");
+    let directory = log_dir.filter(|_| is_of_log).unwrap_or(data_dir);
+    refused(directory, error.to_string(), source)
 }
 
 /// What the system refused in the data directory, and what to do about it. Only what a disk does wrong is called so.
@@ -136,11 +162,11 @@ fn tell_scrub(node: u64, scrubbed: Scrubbed) {
             node,
             bytes,
             seconds = took.as_secs(),
-            "the scrubber read the node file: it is sound"
+            "the scrubber read the state file and the log: they are sound"
         ),
         Scrubbed::Repaired => tracing::error!(
             node,
-            "one of the node file's two headers had decayed and was written again: look at this disk's health"
+            "one of the log's two headers had decayed and was written again: look at this disk's health"
         ),
     }
 }

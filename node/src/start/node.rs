@@ -53,10 +53,9 @@ use crate::view::View;
 use multiraft::host::{Host, HostClock, Intake, WorkerParts};
 use multiraft::{
     CompletionSink, Control, Event, GroupId, InboxLimits, NodeId, Options, Outcome, Refusal, RestoredGroup,
-    Space, WorkerOptions,
+    WorkerOptions,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -79,8 +78,6 @@ pub(crate) struct Plan {
 
 /// How long a stop waits for requests in flight, for leaders elsewhere, and for connections to end.
 const DRAIN: Duration = Duration::from_secs(3);
-/// A log of so many bytes is copied in no time when the file is closed.
-const LITTLE_LOG: u64 = 4 << 20;
 /// How often a wait looks again.
 const LOOK: Duration = Duration::from_millis(5);
 /// Share of groups that must know a leader for the node to be ready, in percent.
@@ -111,7 +108,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Builds and starts everything: the node file, the network, the workers, the gateways.
+    /// Builds and starts everything: the store, the network, the workers, the gateways.
     /// None: the process is to end before the node belongs to a cluster.
     pub(crate) fn start(plan: Plan, patience: Patience<'_>) -> Result<Option<Node>, Failure> {
         let metrics = Arc::new(Metrics::new(&Identity {
@@ -181,39 +178,14 @@ impl Node {
         wait_until(|| self.requests.under_way() == 0);
     }
 
-    /// While the workers still run: after a checkpoint they let go of the log that it made needless, and closing the
-    /// file has that much less to copy. Two, because the ring gives back what lies before the one before.
-    fn checkpoint_first(&self) {
-        let begun = self.store.stats();
-        if begun.ring_used_bytes < LITTLE_LOG || begun.space != Space::Ample {
-            return;
-        }
-        for _ in 0..2 {
-            let before = self.store.stats().checkpoints;
-            self.store.want_checkpoint();
-            wait_until(|| self.store.stats().checkpoints > before);
-        }
-    }
-
     /// Stops beside nodes that go on: they lead first.
     pub(crate) fn leave(self) {
         self.lead_no_more();
-        let kept: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
-        self.checkpoint_first();
-        // Who had not heard yet that this node stops may have handed it a group meanwhile.
-        if self.view.led_here().iter().any(|group| !kept.contains(group)) {
-            self.lead_no_more();
-        }
-        self.close();
+        self.stop();
     }
 
-    /// Stops everything and closes the node file.
+    /// Stops everything and closes the store.
     pub(crate) fn stop(self) {
-        self.checkpoint_first();
-        self.close();
-    }
-
-    fn close(self) {
         self.requests.stop();
         self.host.stop();
         self.network.handle().block_on(self.transport.shutdown());
@@ -223,17 +195,20 @@ impl Node {
         match Arc::into_inner(self.store) {
             Some(store) => {
                 let (started, before) = (Instant::now(), store.stats());
-                let closed = store.close();
+                let closed = store.close_soon();
                 let (took, log_bytes) = (started.elapsed(), before.ring_used_bytes);
                 tracing::info!(
                     node = self.id.0,
                     ?closed,
                     ?took,
                     log_bytes,
-                    "closed the node file"
+                    "closed the state file and the log"
                 );
             }
-            None => tracing::warn!(node = self.id.0, "the node file is still in use; its log is kept"),
+            None => tracing::warn!(
+                node = self.id.0,
+                "the store is still in use; the next start finds it as after a crash"
+            ),
         }
     }
 }
@@ -273,7 +248,7 @@ struct Began {
 struct Core {
     bootstrap: Began,
     cluster_file: Arc<ClusterFile>,
-    /// The uuid of the node file.
+    /// The uuid of the state file.
     file: u128,
     /// What the meta group is to hear.
     due: Arc<Due>,
@@ -501,7 +476,7 @@ impl Core {
             metrics.clone(),
             checks(&self.view, self.host.intake(), &self.transport)
                 .into_iter()
-                .chain([data_check(&options.data_dir)])
+                .chain([data_check(options)])
                 .collect(),
         ));
         let cluster = plan.credentials.cluster.to_string();
@@ -1043,11 +1018,11 @@ fn checks(view: &View, intake: &Intake, transport: &Arc<Transport>) -> Vec<Check
 }
 
 /// A file that was deleted or moved away can be written to as before, until the process ends.
-fn data_check(directory: &Path) -> Check {
-    let file = directory.join(disk::FILE);
-    let is_there = move || match file.exists() {
-        true => Ok(()),
-        false => Err(format!(
+fn data_check(options: &NodeOptions) -> Check {
+    let files = disk::files(&options.data_dir, options.storage.log_dir.as_deref());
+    let is_there = move || match [&files.state, &files.log].into_iter().find(|file| !file.exists()) {
+        None => Ok(()),
+        Some(file) => Err(format!(
             "{} was deleted or moved: all that this node holds may be gone when it stops",
             file.display()
         )),

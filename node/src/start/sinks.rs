@@ -105,7 +105,7 @@ pub(crate) fn resp_options(options: &NodeOptions, counters: &Arc<RespCounters>) 
     }
 }
 
-/// The secret of the node's QUIC endpoint: made at the first start, kept beside the node file.
+/// The secret of the node's QUIC endpoint: made at the first start, kept beside the store.
 pub(crate) fn secret(directory: &Path) -> Result<[u8; 32], Failure> {
     let path = directory.join("quic.secret");
     let failed =

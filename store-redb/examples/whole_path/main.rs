@@ -76,7 +76,7 @@ fn throughput(directory: &Path, rounds: usize, seconds: f64) {
     let median_of =
         |ratio: fn(&(Slice, Slice, Slice)) -> f64| median(rounds_done.iter().map(ratio).collect());
     println!(
-        "medians: all in redb {:.0} entries/s; node file, 1 batch outstanding {:.0} ({:.1} times), 2 batches {:.0} \
+        "medians: all in redb {:.0} entries/s; store, 1 batch outstanding {:.0} ({:.1} times), 2 batches {:.0} \
          ({:.1} times)",
         median_of(|(theirs, ..)| theirs.rate()),
         median_of(|(_, one, _)| one.rate()),
@@ -99,7 +99,7 @@ fn throughput(directory: &Path, rounds: usize, seconds: f64) {
 fn print_round(round: usize, theirs: &Slice, one: &Slice, two: &Slice) {
     let show = |slice: &Slice| format!("{:>7.0}/s (wrote {:>5.1}x)", slice.rate(), slice.amplification());
     println!(
-        "round {round}: all in redb {}; node file {} and {}; ratios {:.1} and {:.1}; batches of {BATCH}",
+        "round {round}: all in redb {}; store {} and {}; ratios {:.1} and {:.1}; batches of {BATCH}",
         show(theirs),
         show(one),
         show(two),
@@ -115,6 +115,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 /// A fresh file.
 pub(crate) fn fresh(path: &Path) {
+    let _ = std::fs::remove_file(store_redb::Files::beside(path).log);
     if let Err(error) = std::fs::remove_file(path) {
         assert_eq!(
             error.kind(),

@@ -1,4 +1,4 @@
-//! Our side: one worker over a node file of default sizes. Appends, applies what is durable, takes part in
+//! Our side: one worker over a store of default sizes. Appends, applies what is durable, takes part in
 //! checkpoints, truncates the log when they are done.
 
 use crate::Slice;

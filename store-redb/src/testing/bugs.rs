@@ -5,10 +5,11 @@ use crate::checkpoint::write_data;
 use crate::disk::Disk;
 use crate::engine::lock;
 use crate::group_log::{GroupLog, LogIndex};
-use crate::header::{Header, Slot};
+use crate::header::Slot;
 use crate::install::Staging;
-use crate::limits::{BLOCK_BYTES, LOG_AT, MARKER_AT, RING_AT};
-use crate::record::{HEADER_BYTES, OpId, RecordHeader};
+use crate::log_file::read_header;
+use crate::one_disk::{LOG_AT, LOG_RING_AT};
+use crate::record::{HEADER_BYTES, OpId, RecordHeader, seal_record_header};
 use crate::slots::Chores;
 use crate::span::Piece;
 use crate::store::Store;
@@ -36,10 +37,10 @@ pub enum Bug {
     TruncatesUnreflected,
     /// A checkpoint's data and its rows are two transactions.
     HalvesCheckpoints,
-    /// redb grows before the header says so.
-    GrowsUnannounced,
-    /// The log region is made without the length that tells that it is unfinished.
-    AttachesUnmarked,
+    /// Records do not say how many commits the state file had: an older one passes beside the log.
+    TakesAnyState,
+    /// A start syncs the state file, and believes what it finds of the log in a cache.
+    TrustsCachedLog,
     /// What recovery finds in a cache is believed: it syncs nothing, not even redb.
     TrustsCaches,
     /// A start does not count.
@@ -80,8 +81,8 @@ impl Bug {
         Bug::LeavesEntriesBehind,
         Bug::TruncatesUnreflected,
         Bug::HalvesCheckpoints,
-        Bug::GrowsUnannounced,
-        Bug::AttachesUnmarked,
+        Bug::TakesAnyState,
+        Bug::TrustsCachedLog,
         Bug::TrustsCaches,
         Bug::KeepsIncarnation,
         Bug::ReusesRecordNumbers,
@@ -104,24 +105,24 @@ impl Bug {
         match self {
             Bug::ForgetsVotes | Bug::ForgetsCommitMarks | Bug::ForgetsParentsMark => &["[logs]"],
             Bug::AcknowledgesEarly
+            | Bug::TrustsCachedLog
             | Bug::ReusesRecordNumbers
             | Bug::PassesInstalls
-            | Bug::ForgetsTombstones => &["[logs]", "the node file is damaged"],
+            | Bug::ForgetsTombstones => &["[logs]", "the store is damaged"],
             Bug::ForgetsBeginnings | Bug::ForgetsNewborns => &["[logs]", "[state]"],
             Bug::HalvesCheckpoints
             | Bug::InstallsUnstaged
             | Bug::StagesOverLiveState
             | Bug::ForgetsSplits
             | Bug::FreesSharedSlots => &["[state]"],
-            Bug::KeepsIncarnation => &["[incarnation]"],
+            Bug::TakesAnyState => &["[pair]"],
+            Bug::KeepsIncarnation => &["[incarnation]", "it is from an earlier start"],
             Bug::SyncsNothing
             | Bug::SkipsPayloadChecksum
             | Bug::ReleasesRoomEarly
             | Bug::LeavesEntriesBehind
             | Bug::TruncatesUnreflected
-            | Bug::GrowsUnannounced
-            | Bug::AttachesUnmarked
-            | Bug::TrustsCaches => &["the node file is damaged"],
+            | Bug::TrustsCaches => &["the store is damaged"],
         }
     }
 
@@ -243,7 +244,7 @@ impl Sabotage {
         if self.bug == Some(Bug::HalvesCheckpoints) {
             let database = engine.database.read().expect("nobody panics here");
             let transaction = database.as_ref().expect("open").begin_write().expect("no fault");
-            write_data(&transaction, &frozen, &mut Chores::default()).expect("no fault");
+            write_data(&transaction, &frozen, &mut Chores::default(), &|| true).expect("no fault");
             // The power may be cut: what follows will find that.
             let _ = transaction.commit();
         }
@@ -363,7 +364,7 @@ struct BrokenDisk {
 impl BrokenDisk {
     /// Makes the header of the record at `offset` fit whatever payload is there.
     fn bless(&self, offset: u64, header: &mut [u8]) -> io::Result<()> {
-        let Some(salt) = self.newest_header()?.map(|header| header.salt) else {
+        let Some(salt) = self.salt() else {
             return Ok(());
         };
         if let Some(found) = RecordHeader::decode(header, salt) {
@@ -376,44 +377,30 @@ impl BrokenDisk {
         Ok(())
     }
 
-    fn newest_header(&self) -> io::Result<Option<Header>> {
-        let mut newest: Option<Header> = None;
-        for at in [LOG_AT, LOG_AT + BLOCK_BYTES] {
-            let mut block = vec![0; BLOCK_BYTES as usize];
-            self.disk.read_at(at, &mut block)?;
-            if let Slot::Valid(header) = Slot::decode(&block)
-                && newest.as_ref().is_none_or(|old| old.version < header.version)
-            {
-                newest = Some(header);
-            }
-        }
-        Ok(newest)
+    fn salt(&self) -> Option<u64> {
+        let (header, _) = read_header(&*self.disk, LOG_AT).ok()??;
+        Some(header.salt)
     }
 
-    /// What becomes of a header on its way to the disk. `None`: it does not arrive.
-    fn header(&self, data: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let Slot::Valid(mut header) = Slot::decode(data) else {
-            return Ok(Some(data.to_vec()));
-        };
-        match self.bug {
-            Bug::KeepsIncarnation => header.incarnation = header.incarnation.min(1),
-            Bug::GrowsUnannounced => {
-                let old = self.newest_header()?;
-                if old.is_some_and(|old| is_growth(&old, &header)) {
-                    return Ok(None);
-                }
-            }
-            _ => {}
+    /// What becomes of a header or a record on its way to the disk.
+    fn altered(&self, data: &[u8]) -> Vec<u8> {
+        let mut data = data.to_vec();
+        if self.bug == Bug::KeepsIncarnation
+            && let Slot::Valid(mut header) = Slot::decode(&data)
+        {
+            header.incarnation = header.incarnation.min(1);
+            return header.encode();
         }
-        Ok(Some(header.encode()))
+        if self.bug == Bug::TakesAnyState
+            && let Some(salt) = self
+                .salt()
+                .filter(|salt| RecordHeader::decode(&data, *salt).is_some())
+        {
+            data[32..40].fill(0);
+            seal_record_header(&mut data, salt);
+        }
+        data
     }
-}
-
-/// Only redb's length differs.
-fn is_growth(old: &Header, new: &Header) -> bool {
-    old.redb_bytes < new.redb_bytes
-        && old.incarnation == new.incarnation
-        && old.segments_ready == new.segments_ready
 }
 
 /// As records are sealed; see `DESIGN.md`.
@@ -431,7 +418,7 @@ impl Disk for BrokenDisk {
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_at(offset, out)?;
-        let is_header = offset >= RING_AT && out.len() == HEADER_BYTES;
+        let is_header = offset >= LOG_RING_AT && out.len() == HEADER_BYTES;
         match self.bug {
             Bug::SkipsPayloadChecksum if is_header => self.bless(offset, out),
             _ => Ok(()),
@@ -444,20 +431,13 @@ impl Disk for BrokenDisk {
 
     fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         match self.bug {
-            Bug::AcknowledgesEarly if offset >= RING_AT => self.disk.write_at(offset, data),
-            _ if offset < RING_AT => match self.header(data)? {
-                Some(header) => self.disk.write_durable(offset, &header),
-                None => Ok(()),
-            },
-            _ => self.disk.write_durable(offset, data),
+            Bug::AcknowledgesEarly if offset >= LOG_RING_AT => self.disk.write_at(offset, data),
+            _ => self.disk.write_durable(offset, &self.altered(data)),
         }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        match self.bug {
-            Bug::AttachesUnmarked if len >= MARKER_AT => Ok(()),
-            _ => self.disk.set_len(len),
-        }
+        self.disk.set_len(len)
     }
 
     fn clear(&self, range: Range<u64>) -> io::Result<()> {
@@ -465,10 +445,16 @@ impl Disk for BrokenDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.sync_range(0..u64::MAX)
+    }
+
+    fn sync_range(&self, range: Range<u64>) -> io::Result<()> {
+        let recovers = !self.is_new && !self.is_open.load(Ordering::Relaxed);
         match self.bug {
             Bug::SyncsNothing => Ok(()),
-            Bug::TrustsCaches if !self.is_new && !self.is_open.load(Ordering::Relaxed) => Ok(()),
-            _ => self.disk.sync(),
+            Bug::TrustsCaches if recovers => Ok(()),
+            Bug::TrustsCachedLog if recovers => self.disk.sync_range(0..LOG_AT),
+            _ => self.disk.sync_range(range),
         }
     }
 

@@ -8,9 +8,10 @@ use super::history::Said;
 use super::model::Model;
 use super::random::Random;
 use super::world::{Phase, Progress, Script, Setting, World, told};
-use crate::disk::Disk;
 use crate::error::OpenError;
-use crate::limits::{BLOCK_BYTES, LOG_AT, RING_AT};
+use crate::limits::BLOCK_BYTES;
+use crate::log_file::read_header;
+use crate::one_disk::{LOG_AT, LOG_RING_AT};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
@@ -33,17 +34,20 @@ const DEPTH: usize = 4;
 /// One image in so many is looked through for rows that nobody maps.
 const CLEAN_ONE_IN: u64 = 8;
 
+/// Pairs of cuts in one life whose files are mixed.
+const MIXES: usize = 3;
+
 /// Changing calls of a recovery, roughly.
-const RECOVERY_OPERATIONS: u64 = 12;
+const RECOVERY_OPERATIONS: u64 = 24;
 
 /// What a node did when the power was cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A new file was made.
+    /// New files were made.
     Creation,
-    /// A cleanly stopped file got its log region again.
-    Attach,
-    /// A crashed file was recovered.
+    /// Files that were closed were opened again.
+    Reopening,
+    /// Files were recovered after a crash.
     Recovery,
     /// A record was written.
     Record,
@@ -59,7 +63,7 @@ pub enum Kind {
     Commit,
     /// Staged rows, or the deletion of dead ones, were written between checkpoints.
     Tidy,
-    /// redb's part grew: the node file's header was written.
+    /// The state file grew.
     Growth,
     /// A clean stop was under way.
     CleanStop,
@@ -71,7 +75,7 @@ impl Kind {
     /// All of them.
     pub const ALL: [Kind; 13] = [
         Kind::Creation,
-        Kind::Attach,
+        Kind::Reopening,
         Kind::Recovery,
         Kind::Record,
         Kind::Lap,
@@ -90,7 +94,7 @@ impl Kind {
         match self {
             Kind::Pages | Kind::Tidy => 1,
             Kind::Record | Kind::Sync | Kind::Commit | Kind::Creation | Kind::CleanStop => 3,
-            Kind::Attach | Kind::Recovery | Kind::Segment | Kind::Idle => 6,
+            Kind::Reopening | Kind::Recovery | Kind::Segment | Kind::Idle => 6,
             Kind::Lap | Kind::Growth => 12,
         }
     }
@@ -136,6 +140,8 @@ pub struct Counts {
     pub dead: u64,
     /// See `shared`.
     pub after: u64,
+    /// Starts on a state file and a log of different moments that were refused; that found all that the log had acknowledged.
+    pub mixed: (u64, u64),
     /// What happened to groups, in all lives.
     pub lived: Lived,
     /// Lives of nodes.
@@ -167,6 +173,8 @@ impl Counts {
             ("shared slot", self.shared),
             ("left to delete", self.dead),
             ("child of a replay", self.after),
+            ("mixed files refused", self.mixed.0),
+            ("mixed files that fit", self.mixed.1),
         ];
         let others = others.map(|(name, count)| (name.to_string(), count));
         let rare: Vec<String> = kinds
@@ -225,6 +233,7 @@ impl AddAssign<&Counts> for Counts {
         self.shared += other.shared;
         self.dead += other.dead;
         self.after += other.after;
+        self.mixed = (self.mixed.0 + other.mixed.0, self.mixed.1 + other.mixed.1);
         self.lived += other.lived;
         self.lives += other.lives;
     }
@@ -252,7 +261,7 @@ impl fmt::Display for Counts {
         write!(
             f,
             "; under way: birth {}, of a split {}, install {}, tombstone {}; slots shared {}, rows left to delete {}, \
-             child of a replay {}; {}",
+             child of a replay {}; files of different moments: {} refused, {} fit; {}",
             self.births,
             self.splits,
             self.installs,
@@ -260,6 +269,8 @@ impl fmt::Display for Counts {
             self.shared,
             self.dead,
             self.after,
+            self.mixed.0,
+            self.mixed.1,
             self.lived
         )
     }
@@ -341,10 +352,9 @@ struct Classifier {
 
 impl Classifier {
     fn new(disk: &SimDisk, model: &Model) -> Classifier {
-        let length = disk.bytes().expect("no fault yet");
-        let opening = match length {
+        let opening = match read_header(disk, LOG_AT) {
             _ if model.incarnation == 0 => Kind::Creation,
-            0..=LOG_AT => Kind::Attach,
+            Ok(Some((header, _))) if header.is_closed => Kind::Reopening,
             _ => Kind::Recovery,
         };
         Classifier {
@@ -357,7 +367,7 @@ impl Classifier {
         match (phase, operation) {
             (Phase::Opening, _) => self.opening,
             (Phase::Closing, _) => Kind::CleanStop,
-            (Phase::Committing, Operation::WriteDurable(range)) if range.start >= RING_AT => {
+            (Phase::Committing, Operation::WriteDurable(range)) if range.start >= LOG_RING_AT => {
                 let is_lap = range.start < self.last_record;
                 self.last_record = range.start;
                 if is_lap { Kind::Lap } else { Kind::Record }
@@ -425,7 +435,36 @@ impl Chain {
         for batch in progress.batches() {
             opened.submit(batch);
         }
+        for _ in 0..MIXES {
+            self.mix(&cuts, &opened)?;
+        }
         self.examine_all(&cuts, &before, opened)
+    }
+
+    /// The state file of one moment beside the log of another is refused, or has everything that this log had acknowledged.
+    fn mix(&mut self, cuts: &[Cut], opened: &Model) -> Result<(), String> {
+        let cuts: Vec<&Cut> = cuts.iter().filter(|cut| cut.is_open).collect();
+        let mut random = self.random.fork();
+        let [state, log] = [(); 2].map(|()| cuts[random.index(cuts.len())]);
+        let mut model = opened.clone();
+        model.acknowledge_until(log.acknowledged);
+        let model = model.when_submitted(log.submitted.max(state.submitted));
+        let disk = Arc::new(state.remains.with_log_of(&log.remains).crash(&mut random).0);
+        let start = || match World::open_with(Arc::clone(&disk) as _, model, self.setting(Script::default()))
+        {
+            Ok(mut world) => {
+                world.check_log();
+                end(world, &disk);
+                Ok(true)
+            }
+            Err(OpenError::Corrupt(what)) if what.contains("is older than") => Ok(false),
+            Err(error) => Err(error.to_string()),
+        };
+        match quietly(start).map_err(|message| format!("[pair] {message}"))? {
+            true => self.counts.mixed.1 += 1,
+            false => self.counts.mixed.0 += 1,
+        }
+        Ok(())
     }
 
     /// From the start to the end of a process, or of what is looked at.

@@ -1,8 +1,10 @@
 //! A disk in memory that forgets: un-synced writes are lost, kept or torn at a crash, by seed; calls fail on demand.
-//! For tests and simulators; deterministic. It knows nothing of the node file's layout.
+//! For tests and simulators; deterministic. It holds both files of a store, as `one_disk.rs` lays them out; a sync of one does
+//! nothing for the other.
 
 use super::random::Random;
 use crate::disk::Disk;
+use crate::one_disk::{LOG_AT, MARKER_AT};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -27,6 +29,17 @@ enum Change {
     Write(u64, Arc<[u8]>),
     SetLen(u64),
     Clear(Range<u64>),
+}
+
+impl Change {
+    /// Where it begins; `None`: it is of the length.
+    fn start(&self) -> Option<u64> {
+        match self {
+            Change::Write(offset, _) => Some(*offset),
+            Change::Clear(range) => Some(range.start),
+            Change::SetLen(_) => None,
+        }
+    }
 }
 
 /// One call that changes the disk or makes changes durable.
@@ -333,12 +346,17 @@ impl Disk for SimDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.sync_range(0..u64::MAX)
+    }
+
+    fn sync_range(&self, range: Range<u64>) -> io::Result<()> {
         self.wait_while_hanging();
         let mut inner = self.lock();
         let fault = inner.begin(Operation::Sync, None);
         if matches!(fault, None | Some(Fault::SyncFailed)) {
             let Simulated { durable, pending, .. } = &mut *inner;
-            let settled = pending.drain(..);
+            let settled =
+                pending.extract_if(.., |change| change.start().is_none_or(|at| range.contains(&at)));
             match fault {
                 None => settled.for_each(|change| durable.apply(&change)),
                 Some(_) => inner.is_poisoned |= settled.count() > 0,
@@ -512,6 +530,17 @@ impl Remains {
             pending: remains.pending,
             ..Simulated::default()
         })
+    }
+
+    /// The state file of these remains, beside the log of others.
+    pub fn with_log_of(&self, other: &Remains) -> Remains {
+        let log = LOG_AT..MARKER_AT;
+        let is_log = |change: &&Change| change.start().is_some_and(|at| log.contains(&at));
+        let ours = self.pending.iter().filter(|change| !is_log(change));
+        let pending = ours.chain(other.pending.iter().filter(is_log)).cloned().collect();
+        let mut durable = self.durable.clone();
+        durable.copy(&other.durable, log);
+        Remains { durable, pending }
     }
 
     /// True when nothing is un-synced.

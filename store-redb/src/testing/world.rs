@@ -396,6 +396,14 @@ impl World {
         Ok(world)
     }
 
+    /// As `open`, of a store that is open already.
+    pub fn of(opened: Opened, model: Model) -> World {
+        let mut world = World::new(opened, model, Setting::default(), Sabotage::new(None));
+        world.check_restored();
+        world.replay();
+        world
+    }
+
     fn new(opened: Opened, mut model: Model, setting: Setting, sabotage: Sabotage) -> World {
         let store = opened.store;
         let sink = || Sink {

@@ -2,7 +2,7 @@
 
 use super::node::{Node, kill, put, replica, rows};
 use super::world::{options, run};
-use crate::{AmendError, Closed, Disk, Offline, SimDisk};
+use crate::{AmendError, Closed, Offline, SimDisk};
 use multiraft::{
     Entry, EntryId, GroupId, GroupWrite, HardState, Index, Life, LogBatch, Membership, NodeId, Payload,
     ReplicaId, Term, Tombstone, WriteId,
@@ -92,21 +92,13 @@ fn is_amended(disk: &Arc<SimDisk>) -> bool {
 fn a_start_finds_what_was_added_to_a_stopped_node() {
     for is_clean in [false, true] {
         let disk = stopped(is_clean);
-        let (length, before) = (
-            disk.bytes().unwrap(),
-            Offline::open_on(Arc::clone(&disk) as _).unwrap(),
-        );
+        let before = Offline::open_on(Arc::clone(&disk) as _).unwrap();
         assert!(!is_amended(&disk));
         amend(&disk, &batch()).unwrap();
         assert!(is_amended(&disk));
         let after = Offline::open_on(Arc::clone(&disk) as _).unwrap();
         assert_eq!(after.last_record(), before.last_record() + 1);
         assert_eq!(after.file_uuid(), before.file_uuid());
-        assert_eq!(
-            disk.bytes().unwrap() > crate::limits::LOG_AT,
-            length > crate::limits::LOG_AT,
-            "a plain file stays one"
-        );
         let mut node = Node::open(&disk);
         assert_eq!(node.group(CHOSEN), rows(&[("a", "1"), ("b", "2"), ("c", "3")]));
         assert_eq!(node.group(OTHER), rows(&[("a", "1"), ("b", "2")]));

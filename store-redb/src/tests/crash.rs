@@ -64,7 +64,7 @@ fn a_clean_stop_leaves_everything_in_redb() {
     let mut disk = Arc::new(SimDisk::new());
     let mut model = Model::new(9);
     let script = Script {
-        members_one_in: 0, // such a change keeps the log
+        members_one_in: 0, // such a change is applied again
         ..Script::default()
     };
     for _ in 0..6 {
@@ -78,9 +78,8 @@ fn a_clean_stop_leaves_everything_in_redb() {
         assert_eq!(closed, Closed::Plain);
         model = after;
         disk = Arc::new(disk.crash(1));
-        assert!(
-            crate::Disk::bytes(&*disk).unwrap() < 1 << 40,
-            "the log region is gone"
-        );
+        let offline = crate::Offline::open_on(Arc::clone(&disk) as _).unwrap();
+        let mut groups = offline.groups().iter().map(|found| &found.restored);
+        assert!(offline.was_closed() && groups.all(|found| found.applied == found.commit));
     }
 }

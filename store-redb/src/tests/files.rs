@@ -1,26 +1,20 @@
 //! Real files: locks, identities, formats, bit flips, and what stock redb makes of them.
 
 use super::world::{IDENTITY, Model, World, command, options};
-use crate::limits::{BLOCK_BYTES, LOG_AT, RING_AT};
+use crate::limits::BLOCK_BYTES;
+use crate::one_disk::{LOG_AT, LOG_RING_AT};
 use crate::record::{HEADER_BYTES, Record};
-use crate::testing::{Script, Setting, SimDisk};
-use crate::{Closed, ClusterId, Disk, FileDisk, Identity, OpenError, Options, Store};
+use crate::testing::{Script, Setting, SimDisk, WORKERS};
+use crate::{Closed, ClusterId, Disk, Identity, OpenError, Options, Store};
 use multiraft::{GroupId, GroupWrite, HardState, Index, Life, NodeId, ReplicaId, Term, WriteId};
 use redb::{ReadableDatabase, ReadableTableMetadata};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-fn file_disk(path: &Path) -> Arc<FileDisk> {
-    let mut options = std::fs::OpenOptions::new();
-    Arc::new(FileDisk::new(
-        options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path)
-            .unwrap(),
-    ))
+/// The files that `Store::open` makes.
+fn world_at(path: &Path, model: Model) -> World {
+    let opened = Store::open(path, IDENTITY, options(WORKERS)).unwrap();
+    World::of(opened, model)
 }
 
 fn scratch() -> (tempfile::TempDir, PathBuf) {
@@ -34,14 +28,12 @@ fn a_cleanly_stopped_node_is_a_plain_redb_file() {
     let (_directory, path) = scratch();
     let mut model = Model::new(3);
     for _ in 0..3 {
-        let mut world = World::open(file_disk(&path), model).unwrap();
+        let mut world = world_at(&path, model);
         (0..60).for_each(|_| world.step());
         world.settle();
         world.check_contents();
-        let (closed, after) = world.close();
-        assert_eq!(closed, Closed::Plain);
-        model = after;
-        let database = redb::Database::open(&path).expect("stock redb opens it");
+        model = world.close().1;
+        let database = redb::ReadOnlyDatabase::open(&path).expect("stock redb opens it, without a repair");
         let transaction = database.begin_read().unwrap();
         let data = transaction.open_table(crate::tables::DATA).unwrap();
         assert!(data.len().unwrap() > 0);
@@ -49,13 +41,22 @@ fn a_cleanly_stopped_node_is_a_plain_redb_file() {
 }
 
 #[test]
-fn a_node_that_died_is_not_taken_for_a_plain_file() {
+fn a_node_that_died_goes_on_after_stock_redb_looked_at_its_state() {
     let (_directory, path) = scratch();
-    let mut world = World::open(file_disk(&path), Model::new(3)).unwrap();
+    let mut world = world_at(&path, Model::new(3));
     (0..30).for_each(|_| world.step());
     let model = world.kill();
-    assert!(std::fs::metadata(&path).unwrap().len() > LOG_AT);
-    World::open(file_disk(&path), model).unwrap().check_contents();
+    drop(redb::Database::open(&path).expect("stock redb opens it"));
+    world_at(&path, model).check_contents();
+}
+
+#[test]
+fn a_program_that_deletes_the_one_file_it_knows_of_begins_anew() {
+    let (directory, path) = scratch();
+    drop(Store::open(&path, IDENTITY, options(1)).unwrap());
+    std::fs::remove_file(&path).unwrap();
+    assert_eq!(Store::open(&path, IDENTITY, options(1)).unwrap().incarnation, 1);
+    assert!(directory.path().join("node.log.old").exists());
 }
 
 #[test]
@@ -174,7 +175,7 @@ fn a_newer_format_is_refused() {
     }
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(2)).unwrap_err();
     assert!(
-        matches!(error, OpenError::NewerFormat { found: 9, known: 1 }),
+        matches!(error, OpenError::NewerFormat { found: 9, known: 2 }),
         "{error}"
     );
     assert_eq!(error.code(), 73);
@@ -196,7 +197,7 @@ fn one_damaged_header_is_survived_two_are_not() {
 }
 
 #[test]
-fn a_file_that_is_no_node_file_is_damage_not_a_failing_disk() {
+fn a_file_that_is_no_store_is_damage_not_a_failing_disk() {
     let disk = Arc::new(SimDisk::new());
     disk.write_at(0, &[b'x'; 8192]).unwrap();
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(2)).unwrap_err();
@@ -239,7 +240,7 @@ fn a_flipped_bit_in_an_acknowledged_record_halts_the_node() {
     let mut found = 0;
     // Not in the last record: there it can not be told from a torn tail.
     while offset < used - 20_000 {
-        disk.flip_bit(RING_AT + offset, 5);
+        disk.flip_bit(LOG_RING_AT + offset, 5);
         match Store::open_on(Arc::new(disk.kill()), IDENTITY, options(2)) {
             Err(OpenError::Corrupt(what)) => {
                 assert!(what.contains("log record"), "{what}");
@@ -251,7 +252,7 @@ fn a_flipped_bit_in_an_acknowledged_record_halts_the_node() {
                 "a flipped bit at {offset} was not noticed"
             ),
         }
-        disk.flip_bit(RING_AT + offset, 5);
+        disk.flip_bit(LOG_RING_AT + offset, 5);
         offset += 37;
     }
     assert!(found > 30, "{found} flips were found");
@@ -261,7 +262,7 @@ fn a_flipped_bit_in_an_acknowledged_record_halts_the_node() {
 fn is_padding(disk: &SimDisk, offset: u64) -> bool {
     let end = offset.next_multiple_of(BLOCK_BYTES);
     let mut rest = vec![0; (end - offset - 1) as usize];
-    disk.read_at(RING_AT + offset + 1, &mut rest).unwrap();
+    disk.read_at(LOG_RING_AT + offset + 1, &mut rest).unwrap();
     rest.iter().all(|byte| *byte == 0)
 }
 
@@ -276,7 +277,7 @@ fn a_torn_last_record_is_dropped() {
         opened.store.stats().ring_used_bytes
     };
     // The remains of a write that was never acknowledged.
-    torn.write_durable(RING_AT + position, b"FLR1 and then nothing that matches")
+    torn.write_durable(LOG_RING_AT + position, b"FLR1 and then nothing that matches")
         .unwrap();
     World::open(torn, model).unwrap().check_contents();
     world.step();
@@ -287,7 +288,7 @@ fn last_record(disk: &SimDisk) -> u64 {
     let ring = 0..options(2).ring_bytes;
     let numbered = ring.step_by(BLOCK_BYTES as usize).filter_map(|offset| {
         let mut head = [0; 16];
-        disk.read_at(RING_AT + offset, &mut head).unwrap();
+        disk.read_at(LOG_RING_AT + offset, &mut head).unwrap();
         let number = u64::from_le_bytes(head[8..].try_into().unwrap());
         head.starts_with(b"FLR1").then_some((number, offset))
     });
@@ -307,7 +308,7 @@ fn a_last_record_that_a_checkpoint_reflects_is_not_torn() {
             world.checkpoint();
         }
         drop(world.kill());
-        disk.flip_bit(RING_AT + last_record(&disk) + 40, 5);
+        disk.flip_bit(LOG_RING_AT + last_record(&disk) + 40, 5);
         // Its votes and entries were acknowledged; the rows know of them, the log would not.
         match Store::open_on(disk, IDENTITY, options(2)) {
             Err(OpenError::Corrupt(what)) => assert!(reflects && what.contains("reflects"), "{what}"),

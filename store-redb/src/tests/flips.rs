@@ -4,7 +4,10 @@
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
 use crate::engine::lock;
-use crate::limits::{BLOCK_BYTES, LOG_AT, RING_AT};
+use crate::guard::Guard;
+use crate::limits::BLOCK_BYTES;
+use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
+use crate::pair::open_redb;
 use crate::record::{HEADER_BYTES, Op, RecordHeader, parse};
 use crate::store::worker_of;
 use crate::tables::{CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE};
@@ -189,10 +192,10 @@ fn records(disk: &SimDisk) -> Vec<(String, std::ops::Range<u64>)> {
     let mut found = BTreeMap::new();
     for offset in (0..options(WORKERS).ring_bytes).step_by(BLOCK_BYTES as usize) {
         let mut block = vec![0; HEADER_BYTES];
-        disk.read_at(RING_AT + offset, &mut block).unwrap();
+        disk.read_at(LOG_RING_AT + offset, &mut block).unwrap();
         if let Some(header) = RecordHeader::decode(&block, salt) {
             let mut payload = vec![0; header.payload_bytes as usize];
-            disk.read_at(RING_AT + offset + HEADER_BYTES as u64, &mut payload)
+            disk.read_at(LOG_RING_AT + offset + HEADER_BYTES as u64, &mut payload)
                 .unwrap();
             if header.sequence >= tail && header.matches(&payload, salt) {
                 found.insert(header.sequence, (offset, kinds(&payload), payload.len() as u64));
@@ -206,7 +209,7 @@ fn records(disk: &SimDisk) -> Vec<(String, std::ops::Range<u64>)> {
         .rev()
         .take(6)
         .flat_map(|(offset, kinds, payload)| {
-            let start = RING_AT + offset;
+            let start = LOG_RING_AT + offset;
             let body = start + HEADER_BYTES as u64;
             [
                 ("record header".into(), start..body),
@@ -250,9 +253,9 @@ fn a_flip_in_a_live_record_ends_the_node() {
 
 /// The rows of all tables: (table, key, sealed value), as redb has them.
 fn rows(disk: &SimDisk) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
-    let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS)).unwrap();
-    let database = opened.store.engine.database.read().unwrap();
-    let transaction = database.as_ref().unwrap().begin_read().unwrap();
+    let state = split(Arc::new(disk.kill())).unwrap().state;
+    let (_, database) = open_redb(Guard::new().over(state), &options(WORKERS)).unwrap();
+    let transaction = database.begin_read().unwrap();
     let mut rows = Vec::new();
     for (name, table) in [("identity", IDENTITY_TABLE), ("data", DATA), ("chunks", CHUNKS)] {
         for row in transaction.open_table(table).unwrap().iter().unwrap() {
@@ -271,7 +274,7 @@ fn rows(disk: &SimDisk) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     rows
 }
 
-/// Where in redb's part each row's key and value lie; older copies of pages hold some twice.
+/// Where in the state file each row's key and value lie; older copies of pages hold some twice.
 fn places_of_rows(disk: &SimDisk) -> Vec<(String, u64)> {
     let rows = rows(disk);
     let mut places = Vec::new();
@@ -304,7 +307,11 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
     let expected = known(&disk);
     let places = places_of_rows(&disk);
     let step = places.len().div_ceil(if is_thorough() { 3_000 } else { 800 });
-    let tally = tally(&disk, &expected, places.into_iter().step_by(step));
+    // The identity row is too short to be met by chance.
+    let is_tried =
+        |(number, (what, _)): &(usize, (String, u64))| number % step == 0 || what.starts_with("identity");
+    let tried = places.into_iter().enumerate().filter(is_tried);
+    let tally = tally(&disk, &expected, tried.map(|(_, place)| place));
     for table in ["identity", "groups", "cold", "data", "chunks"] {
         assert!(count(&tally, table, Event::Noticed) > 0, "{table}: {tally:?}");
     }

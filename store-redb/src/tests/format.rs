@@ -4,8 +4,13 @@
 use super::node::{Node, kill, members, put, replica, split};
 use super::world::{IDENTITY, contents, options};
 use crate::codec::{Reader, put_varint};
-use crate::limits::{BLOCK_BYTES, LOG_AT, RING_AT};
-use crate::{Cell, Disk, Offline, Section, SimDisk, Store};
+use crate::guard::Guard;
+use crate::limits::BLOCK_BYTES;
+use crate::offline::Medium;
+use crate::one_disk::{LOG_AT, LOG_RING_AT};
+use crate::pair::{identity_row, open_redb};
+use crate::testing::Random;
+use crate::{Cell, Disk, Disks, Offline, Section, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{EntryId, GroupId, Payload, RaftStorage, ReplicaId, Stamp};
 use std::fmt::Write as _;
@@ -20,7 +25,7 @@ const REMOVED: GroupId = GroupId(10);
 const CHILD: GroupId = GroupId(12);
 const NEWBORN: GroupId = GroupId(14);
 
-fn fixture(name: &str) -> PathBuf {
+pub(super) fn fixture(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("fixtures")
         .join(name)
@@ -69,7 +74,7 @@ fn one_of_everything() -> Arc<SimDisk> {
 
 fn parts(length: u64) -> Vec<Range<u64>> {
     const REDB_BYTES_MAX: u64 = 16 << 20;
-    let ring = RING_AT..RING_AT + (1 << 20);
+    let ring = LOG_RING_AT..LOG_RING_AT + (1 << 20);
     [0..REDB_BYTES_MAX, LOG_AT..LOG_AT + 2 * BLOCK_BYTES, ring]
         .map(|part| part.start.min(length)..part.end.min(length))
         .to_vec()
@@ -114,7 +119,7 @@ fn put_run(out: &mut Vec<u8>, bytes: &[u8], first: usize) -> usize {
     first + length
 }
 
-fn unpack(packed: &[u8]) -> Arc<SimDisk> {
+pub(super) fn unpack(packed: &[u8]) -> Arc<SimDisk> {
     let disk = SimDisk::new();
     let mut reader = Reader::new(packed);
     disk.set_len(reader.varint().unwrap()).unwrap();
@@ -135,8 +140,12 @@ fn unpack(packed: &[u8]) -> Arc<SimDisk> {
 
 /// Everything that a start finds, and every row, in words that do not depend on how this version stores it.
 fn content(disk: &Arc<SimDisk>) -> String {
+    let offline = Offline::open_on(Arc::new(disk.kill())).unwrap();
+    content_of(&offline, &Node::open(disk))
+}
+
+fn content_of(offline: &Offline, node: &Node) -> String {
     let mut text = String::new();
-    let offline = Offline::open_on(Arc::clone(disk) as _).unwrap();
     for section in [
         Section::Log,
         Section::Groups,
@@ -152,7 +161,6 @@ fn content(disk: &Arc<SimDisk>) -> String {
         };
         offline.dump(section, None, &mut take).unwrap();
     }
-    let node = Node::open(disk);
     for found in &node.restored {
         writeln!(text, "{} replica {}", found.group, found.replica.0).unwrap();
         writeln!(text, "  descriptor {:?}", found.descriptor).unwrap();
@@ -197,42 +205,95 @@ fn text_of(bytes: &Bytes) -> String {
 }
 
 fn make_if_missing(name: &str) {
-    let (packed, text) = (fixture(&format!("{name}.pack")), fixture(&format!("{name}.txt")));
-    if packed.exists() || std::env::var_os("MAKE_FIXTURE").is_none() {
-        return;
+    if !fixture(name).exists() && std::env::var_os("MAKE_FIXTURE").is_some() {
+        std::fs::write(fixture(name), pack(&one_of_everything())).unwrap();
     }
-    let disk = one_of_everything();
-    std::fs::create_dir_all(packed.parent().unwrap()).unwrap();
-    std::fs::write(&packed, pack(&disk)).unwrap();
-    std::fs::write(text, content(&unpack(&pack(&disk)))).unwrap();
+}
+
+fn expected() -> String {
+    std::fs::read_to_string(fixture("content.txt")).unwrap()
 }
 
 #[test]
-fn a_file_of_format_1_opens_with_exactly_its_content() {
-    make_if_missing("format-1");
-    let packed = std::fs::read(fixture("format-1.pack")).unwrap();
-    let expected = std::fs::read_to_string(fixture("format-1.txt")).unwrap();
-    assert_eq!(content(&unpack(&packed)), expected);
-    let offline = Offline::open_on(unpack(&packed)).unwrap();
-    assert_eq!(offline.check().unwrap().1, Vec::<String>::new());
+fn files_of_every_format_open_with_exactly_their_content() {
+    make_if_missing("format-2.pack");
+    for name in ["format-1.pack", "format-2.pack"] {
+        let packed = std::fs::read(fixture(name)).unwrap();
+        assert_eq!(content(&unpack(&packed)), expected(), "{name}");
+        let offline = Offline::open_on(unpack(&packed)).unwrap();
+        assert_eq!(offline.check().unwrap().1, Vec::<String>::new(), "{name}");
+    }
+}
+
+/// A node file of format 1 and no log, as two disks.
+fn unconverted() -> [Arc<SimDisk>; 2] {
+    [
+        unpack(&std::fs::read(fixture("format-1.pack")).unwrap()),
+        Arc::default(),
+    ]
+}
+
+fn disks([state, log]: &[Arc<SimDisk>; 2]) -> Disks {
+    Disks {
+        state: Arc::clone(state) as _,
+        log: Arc::clone(log) as _,
+    }
+}
+
+/// Format 1 takes a short file for one that was stopped cleanly: it would go on without the log.
+fn assert_not_taken_for_plain(state: &SimDisk) {
+    if state.bytes().unwrap() <= LOG_AT {
+        let (_, database) = open_redb(Guard::new().over(Arc::new(state.kill())), &options(1)).unwrap();
+        assert_eq!(identity_row(&database).unwrap()[..4], 2_u32.to_le_bytes());
+    }
+}
+
+#[test]
+fn a_conversion_may_be_cut_short_at_any_call() {
+    let calm = unconverted();
+    let begun = calm.each_ref().map(|disk| disk.operations());
+    let opened = Store::open_disks(&disks(&calm), IDENTITY, options(1)).unwrap();
+    let calls = [0, 1].map(|file| begun[file]..calm[file].operations());
+    drop(opened);
+    assert!(calm[0].bytes().unwrap() < 16 << 20 && calls.iter().all(|calls| calls.clone().count() > 5));
+    let cuts = (0..2).flat_map(|file| calls[file].clone().map(move |call| (file, call)));
+    for ((file, call), seed) in cuts.flat_map(|cut| (0..4).map(move |seed| (cut, seed))) {
+        let (cut, mut random) = (unconverted(), Random::new(call * 4 + seed));
+        cut[file].fail_at(call);
+        Store::open_disks(&disks(&cut), IDENTITY, options(1)).unwrap_err();
+        let left = cut.map(|disk| match seed {
+            0 => Arc::new(disk.kill()),
+            _ => Arc::new(disk.remains().crash(&mut random).0),
+        });
+        assert_not_taken_for_plain(&left[0]);
+        let looked = Offline::open_medium(Medium::Two(disks(
+            &left.each_ref().map(|disk| Arc::new(disk.kill())),
+        )));
+        let node = Node::of(Store::open_disks(&disks(&left), IDENTITY, options(1)).unwrap());
+        assert_eq!(
+            content_of(&looked.unwrap(), &node),
+            expected(),
+            "file {file}, call {call}, seed {seed}"
+        );
+        assert!(left[0].bytes().unwrap() < 16 << 20);
+    }
 }
 
 #[test]
 fn what_this_version_writes_reads_like_its_fixture() {
-    let expected = std::fs::read_to_string(fixture("format-1.txt")).unwrap();
-    assert_eq!(content(&unpack(&pack(&one_of_everything()))), expected);
+    assert_eq!(content(&unpack(&pack(&one_of_everything()))), expected());
 }
 
 #[test]
 fn a_file_of_a_newer_format_is_refused_by_name_and_left_alone() {
     let disk = unpack(&std::fs::read(fixture("format-1.pack")).unwrap());
     for slot in [LOG_AT, LOG_AT + BLOCK_BYTES] {
-        disk.write_durable(slot + 8, &2_u32.to_le_bytes()).unwrap();
+        disk.write_durable(slot + 8, &3_u32.to_le_bytes()).unwrap();
     }
     let before = pack(&disk);
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(1)).unwrap_err();
     assert_eq!(error.code(), 73);
-    assert!(error.to_string().contains("format 2"), "{error}");
+    assert!(error.to_string().contains("format 3"), "{error}");
     assert_eq!(Offline::open_on(Arc::clone(&disk) as _).unwrap_err().code(), 73);
     assert!(pack(&disk) == before);
 }

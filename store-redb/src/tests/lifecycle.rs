@@ -552,7 +552,7 @@ fn a_removal_during_a_checkpoint_leaves_no_cold_entries() {
     assert_eq!(cold_in_redb(&node), 0);
 }
 
-/// A disk that lets something happen in the middle of a write of redb's part.
+/// A disk that lets something happen in the middle of a write of the state file.
 struct Meddled {
     disk: Arc<SimDisk>,
     deed: Mutex<Option<Box<dyn FnOnce() + Send>>>,

@@ -71,22 +71,11 @@ fn a_clean_stop_right_after_a_change_of_the_membership_keeps_the_log_so_that_it_
     let change = Payload::Membership(Box::new(joint()));
     node.write_payloads(GROUP, 1, &[change], 0);
     node.commit();
-    assert_eq!(close(node), Closed::WithLog);
+    assert_eq!(node.into_store().close(), Closed::WithLog);
     let mut node = Node::open(&disk);
     let found = &node.restored[0].restored;
     assert!(found.applied < found.commit, "the change is applied again");
     node.checkpoint();
-    assert_eq!(close(node), Closed::Plain);
+    assert_eq!(node.into_store().close(), Closed::Plain);
     assert_eq!(in_force(&Node::open(&disk).restored[0]), joint());
-}
-
-fn close(node: Node) -> Closed {
-    let Node {
-        store,
-        storage,
-        state,
-        ..
-    } = node;
-    drop((storage, state));
-    store.close()
 }

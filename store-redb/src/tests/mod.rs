@@ -3,6 +3,7 @@
 mod amend;
 mod conformance;
 mod crash;
+mod directory;
 mod faults;
 mod files;
 mod flips;

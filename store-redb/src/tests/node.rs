@@ -2,7 +2,7 @@
 //! real one, step by step, over a simulated disk.
 
 use super::world::{IDENTITY, Sink, contents, options};
-use crate::{Disk, OpenError, Rows, SimDisk, SplitOutcome, Store, WorkerState, WorkerStorage};
+use crate::{Disk, OpenError, Opened, Rows, SimDisk, SplitOutcome, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
 use multiraft::{
     BatchId, Birth, Completion, Entry, EntryId, GroupId, GroupRow, GroupWrite, HardState, Index, Install,
@@ -84,7 +84,15 @@ impl Node {
     }
 
     pub(super) fn open_on(disk: Arc<dyn Disk>) -> Result<Node, OpenError> {
-        let opened = Store::open_on(disk, IDENTITY, options(1))?;
+        Store::open_on(disk, IDENTITY, options(1)).map(Node::of)
+    }
+
+    /// The workers have ended.
+    pub(super) fn into_store(self) -> Store {
+        self.store
+    }
+
+    pub(super) fn of(opened: Opened) -> Node {
         let sink = Arc::new(Sink::default());
         opened.store.connect(vec![Arc::clone(&sink) as _]);
         let mut node = Node {
@@ -104,7 +112,7 @@ impl Node {
             .into_iter()
             .chain(children)
             .for_each(|group| node.replay(group));
-        Ok(node)
+        node
     }
 
     /// Applies what a restart found to be committed.

@@ -1,7 +1,7 @@
 //! Files looked at offline: what a kill, a clean stop and damage leave, and that looking changes nothing.
 
 use super::world::{Model, World};
-use crate::limits::RING_AT;
+use crate::one_disk::{LOG_AT, LOG_RING_AT, MARKER_AT};
 use crate::{Cell, Cells, Closed, Disk, Offline, OpenError, Section, SimDisk};
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,7 +24,7 @@ fn stopped(is_clean: bool) -> Arc<SimDisk> {
 fn bytes_of(disk: &SimDisk) -> Vec<u8> {
     let length = disk.bytes().unwrap();
     let mut all = Vec::new();
-    for part in [0..length.min(8 << 20), RING_AT.min(length)..length] {
+    for part in [0..length.min(8 << 20), LOG_AT..LOG_RING_AT + (1 << 20)] {
         let mut bytes = vec![0; (part.end - part.start) as usize];
         disk.read_at(part.start, &mut bytes).unwrap();
         all.extend(bytes);
@@ -63,7 +63,8 @@ fn a_sound_file_is_sound_and_stays_as_it_is() {
         let groups = rows(&offline, Section::Groups).unwrap().len() as u64;
         assert_eq!(number(&found, "groups"), groups);
         let ops = rows(&offline, Section::Log).unwrap();
-        assert_eq!(ops.is_empty(), is_clean, "a clean stop empties the log");
+        assert!(!ops.is_empty(), "no stop empties the log");
+        assert_eq!(offline.was_closed(), is_clean);
         assert!(bytes_of(&disk) == before, "looking changed the file");
     }
 }
@@ -92,7 +93,7 @@ fn a_group_is_shown_alone() {
 fn no_flipped_bit_hides_a_row_from_the_check() {
     let disk = stopped(true);
     let sound = rows(&Offline::open_on(Arc::clone(&disk) as _).unwrap(), Section::Data).unwrap();
-    let length = disk.bytes().unwrap();
+    let length = disk.bytes().unwrap() - MARKER_AT;
     let (mut found, mut harmless) = (0, 0);
     for step in 0..120 {
         let offset = (step * 977 * 4099) % length;

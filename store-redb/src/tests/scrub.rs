@@ -4,9 +4,10 @@
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, options, run};
 use crate::engine::{Engine, lock};
-use crate::limits::{BLOCK_BYTES, LOG_AT, RING_AT};
+use crate::limits::BLOCK_BYTES;
+use crate::offline::check_pages;
+use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
 use crate::options::Scrubbed;
-use crate::recover::check_pages;
 use crate::scrub::Scrub;
 use crate::testing::{Ended, Fault, Script, Setting, told};
 use crate::{Disk, ExitReason, Offline, Options, SimDisk, Store};
@@ -166,7 +167,7 @@ fn what_redb_finds_offline_the_scrubber_finds_online() {
         disk.flip_bit(offset, 3);
         let online = is_found(engine);
         let copy: Arc<dyn Disk> = Arc::new(disk.kill());
-        let look = || match check_pages(Arc::clone(&copy), &options(WORKERS)) {
+        let look = || match check_pages(split(Arc::new(disk.kill())).unwrap().state, &options(WORKERS)) {
             Ok(true) => Offline::open_on(Arc::clone(&copy)).is_err(),
             Ok(false) | Err(_) => true,
         };
@@ -320,7 +321,7 @@ impl Disk for Gated {
 /// again, several times.
 #[test]
 fn what_is_overwritten_before_it_is_read_is_no_damage() {
-    for place in [BLOCK_BYTES..LOG_AT, RING_AT..u64::MAX] {
+    for place in [BLOCK_BYTES..LOG_AT, LOG_RING_AT..u64::MAX] {
         let disk = Arc::new(Gated {
             disk: SimDisk::new(),
             gate: Mutex::default(),
@@ -396,6 +397,6 @@ fn a_write_that_failed_is_not_called_damage() {
     let (disk, world) = node();
     let engine = &world.store().engine;
     disk.fail(disk.operations(), Fault::Refused);
-    engine.file.disk.sync().unwrap_err();
+    engine.log.update(|_| {}).unwrap_err();
     assert_eq!(pass(engine).unwrap_err().reason, ExitReason::WriteFailed);
 }

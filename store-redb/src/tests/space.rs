@@ -3,7 +3,6 @@
 
 use super::lone::{GROUP, Lone};
 use super::world::{IDENTITY, Random, options, run};
-use crate::limits::RING_AT;
 use crate::{Closed, Disk, DiskSpace, ExitReason, OpenError, Options, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{RaftStorage, Space};
@@ -66,11 +65,6 @@ impl Small {
         gone.iter().for_each(|page| {
             pages.remove(page);
         });
-    }
-
-    /// Whether the page at this offset takes space.
-    fn holds(&self, offset: u64) -> bool {
-        self.pages.lock().unwrap().contains(&(offset / PAGE))
     }
 
     /// Writes that found no space.
@@ -227,28 +221,6 @@ fn a_checkpoint_that_may_not_fit_waits_and_nothing_is_lost() {
 }
 
 #[test]
-fn the_reserve_lets_a_last_checkpoint_through() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
-    (0..20).for_each(|key| lone.write(key, 100));
-    let reserve = RING_AT + options(1).ring_bytes;
-    assert!(disk.holds(reserve), "there is plenty");
-    // The least space with which the checkpoint still fits: without the reserve it would not.
-    let mut capacity = 8 * MIB;
-    while space_of(&lone) != Space::Gone {
-        capacity -= PAGE;
-        disk.resize(capacity);
-        lone.store.look_at_space();
-    }
-    disk.resize(capacity + PAGE);
-    lone.store.look_at_space();
-    assert_eq!(space_of(&lone), Space::Low);
-    lone.checkpoint();
-    assert_eq!(disk.refused(), 0);
-    assert!(!disk.holds(reserve), "it was given back");
-}
-
-#[test]
 fn a_disk_that_fills_up_behind_our_back_ends_the_process_and_the_next_one_only_reads() {
     let disk = Small::new(8 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
@@ -280,7 +252,7 @@ fn a_new_node_is_refused_when_its_ring_does_not_fit() {
 }
 
 #[test]
-fn a_ring_that_may_not_grow_wraps_early() {
+fn the_log_has_its_space_from_the_start() {
     let disk = Small::new(4 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
     disk.resize(disk.used() + PAGE);
@@ -289,14 +261,14 @@ fn a_ring_that_may_not_grow_wraps_early() {
         lone.submit(None, Some(term), Vec::new());
         while lone.store.commit_once() {}
         if lone.store.stats().ring_used_bytes > 40 << 10 {
-            disk.resize(4 * MIB); // for checkpoints only: the ring does not look
+            disk.resize(4 * MIB); // for checkpoints only
             lone.checkpoint();
             lone.checkpoint();
             disk.resize(disk.used() + PAGE);
             lone.store.look_at_space();
         }
     }
-    lone.commit_all("votes go on in the segments that are there");
+    lone.commit_all("votes go on");
     assert_eq!(disk.refused(), 0);
 }
 
@@ -358,7 +330,7 @@ fn an_ample_disk_is_never_hurried_nor_counted() {
     assert_eq!(disk.inner.reads(), reads, "redb's pages are counted only in need");
 }
 
-/// Counting reads all of redb's part: not again while nothing changed.
+/// Counting reads all of the state file: not again while nothing changed.
 #[test]
 fn pages_are_counted_again_only_after_a_checkpoint() {
     let (disk, lone, _) = short();
@@ -385,43 +357,10 @@ fn a_checkpoint_that_does_not_fit_ends_the_snapshots_that_are_read() {
 }
 
 #[test]
-fn what_the_ring_must_still_be_filled_with_is_not_there_for_checkpoints() {
-    let disk = Small::new(8 * MIB);
-    let lone = Lone::open(disk.clone()).unwrap();
-    let unfilled = options(1).ring_bytes - options(1).segment_bytes;
-    assert!(
-        !disk.holds(RING_AT + options(1).segment_bytes),
-        "one segment is ready"
-    );
-    let needed = lone.store.engine().needed();
-    disk.resize(disk.used() + needed + unfilled);
-    lone.store.look_at_space();
-    assert_eq!(space_of(&lone), Space::Ample);
-    disk.resize(disk.used() + needed + unfilled - 16 * PAGE);
-    lone.store.look_at_space();
-    assert_ne!(space_of(&lone), Space::Ample);
-}
-
-#[test]
-fn the_reserve_is_taken_in_plenty_and_given_back_by_the_next_start() {
-    let reserve = RING_AT + options(1).ring_bytes;
-    let disk = Small::new(8 * MIB);
-    let lone = Lone::open(disk.clone()).unwrap();
-    assert!(disk.holds(reserve));
-    drop(lone);
-    disk.resize(disk.used() + 64 * PAGE); // too little to take another one
-    let lone = Lone::open(disk.clone()).unwrap();
-    assert!(!disk.holds(reserve), "an earlier process's");
-    disk.resize(8 * MIB);
-    lone.store.look_at_space();
-    assert!(disk.holds(reserve), "there is plenty again");
-}
-
-#[test]
 fn what_is_in_memory_counts_before_the_next_look() {
     let disk = Small::new(8 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
-    disk.resize(disk.used() + lone.store.engine().needed() + options(1).ring_bytes);
+    disk.resize(disk.used() + lone.store.engine().needed() + 16 * PAGE);
     lone.store.look_at_space();
     assert_eq!(space_of(&lone), Space::Ample);
     let mut key = 0;
@@ -440,34 +379,13 @@ fn staged_rows_and_deletions_wait_for_space() {
     let row = (Bytes::from_static(b"k"), Bytes::from(vec![1; 4096]));
     staging.offer(vec![row]).unwrap();
     // A checkpoint of what is in memory would fit, with what is staged at most it would not.
-    disk.resize(disk.used() + lone.store.engine().needed() + options(1).ring_bytes);
+    disk.resize(disk.used() + lone.store.engine().needed() + 16 * PAGE);
     lone.store.look_at_space();
     assert!(!lone.store.tidy_once() && !staging.is_durable());
     disk.resize(64 * MIB);
     lone.store.look_at_space();
     assert!(lone.store.tidy_once() && staging.is_durable());
     assert_eq!(disk.refused(), 0);
-}
-
-#[test]
-fn a_node_that_stopped_cleanly_needs_a_segment() {
-    let disk = Small::new(8 * MIB);
-    let Lone {
-        store,
-        storage,
-        state,
-        ..
-    } = Lone::open(disk.clone()).unwrap();
-    drop((storage, state));
-    assert_eq!(store.close(), Closed::Plain);
-    disk.resize(disk.used() + PAGE);
-    let used = disk.used();
-    let refused = Store::open_on(disk.clone(), IDENTITY, options(1)).unwrap_err();
-    assert!(matches!(refused, OpenError::NoSpace { .. }), "{refused:?}");
-    assert_eq!(refused.code(), 70);
-    assert!(disk.used() <= used, "nothing was written");
-    disk.resize(8 * MIB);
-    Lone::open(disk.clone()).unwrap();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `crash`: cuts the power under a node file, everywhere and again and again, and says what was exercised; a failure
+//! `crash`: cuts the power under a store, everywhere and again and again, and says what was exercised; a failure
 //! comes with the command that repeats it.
 
 use clap::Parser;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 use store_redb::testing::{Bug, Counts, Failure, prove, prove_many};
 
-/// Crash proof of the node file: recovers crash images and compares them with a model.
+/// Crash proof of the store: recovers crash images and compares them with a model.
 #[derive(Debug, Parser)]
 #[command(name = "crash")]
 struct Arguments {

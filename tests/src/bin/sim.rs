@@ -46,7 +46,7 @@ struct Arguments {
     /// Split no range, whatever the seed says.
     #[arg(long)]
     unsplit: bool,
-    /// Whether the cluster places its replicas itself, whatever the seed says: `true` (on node files) or `false`.
+    /// Whether the cluster places its replicas itself, whatever the seed says: `true` (on stores) or `false`.
     #[arg(long)]
     placed: Option<bool>,
     /// Break something on purpose, to see the checkers fire.

@@ -21,6 +21,8 @@ pub struct Node {
     pub resp_port: u16,
     /// Where its output goes.
     pub log: PathBuf,
+    /// What it runs from its next start on, if not the binary under test.
+    pub binary: Option<PathBuf>,
     arguments: Vec<String>,
     tuned: Vec<String>,
     variables: Vec<(String, String)>,
@@ -62,6 +64,7 @@ impl Node {
             http_port,
             resp_port,
             log: dir.join(format!("node-{id}.log")),
+            binary: None,
             arguments,
             tuned: Vec::new(),
             variables: Vec::new(),
@@ -117,13 +120,14 @@ impl Node {
             .append(true)
             .open(&self.log)
             .expect("the log opens");
+        let binary = self.binary.clone().unwrap_or_else(flotilla);
         let mut command = match &self.limits[..] {
-            "" => Command::new(flotilla()),
+            "" => Command::new(binary),
             limits => {
                 let mut shell = Command::new("sh");
                 shell
                     .args(["-ec", &format!("{limits}\nexec \"$0\" \"$@\"")])
-                    .arg(flotilla());
+                    .arg(binary);
                 shell
             }
         };

@@ -17,9 +17,9 @@ pub enum Bug {
     DiskForgetsVotes,
     /// The disk loses the end of a synced log in a crash.
     DiskLosesTail,
-    /// The node file is given terms without the votes in them.
+    /// The store is given terms without the votes in them.
     FileForgetsVotes,
-    /// A node file loses some rows of the applied state.
+    /// A store loses some rows of the applied state.
     FileLosesRows,
     /// The state machine of one node skips some commands.
     MachineSkipsEntry,

@@ -38,7 +38,7 @@ pub(super) struct Node {
     homes: Arc<Homes>,
     /// Empty while it is down.
     pub(super) seats: Vec<Seat>,
-    /// While it is up, on a node file: the way for requests.
+    /// While it is up, on a store: the way for requests.
     pub(super) router: Option<Router>,
     /// While it is up: the way in for snapshots.
     pub(super) snapshots: Option<Snapshots>,

@@ -149,7 +149,7 @@ pub enum DiskKind {
 #[derive(Clone, Debug)]
 pub(super) struct Disk {
     pub(super) kind: DiskKind,
-    /// Of node files.
+    /// Of stores.
     pub(super) sizes: Sizes,
     pub(super) sync_min: Nanos,
     pub(super) sync_max: Nanos,

@@ -1,4 +1,4 @@
-//! The product's own state machine over the node file, as one worker has it: commands, ranges and splits are the real ones.
+//! The product's own state machine over the store, as one worker has it: commands, ranges and splits are the real ones.
 //! The simulation only looks on, and speaks to it as a gateway does. A key's value is its list: the numbers of the writes that
 //! reached it, eight bytes each.
 

@@ -163,7 +163,7 @@ impl World {
 
     pub(super) fn router(&mut self, node: NodeId) -> &mut Router {
         let router = self.node(node).router.as_mut();
-        router.expect("a process over a node file routes")
+        router.expect("a process over a store routes")
     }
 
     fn attend_later(&mut self, node: NodeId) {

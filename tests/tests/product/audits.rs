@@ -64,7 +64,7 @@ fn applied(found: &RestoredGroup) -> EntryId {
 
 /// Changes one character of one value in a stopped node's file, as the node itself would write it. Its group.
 fn change(dir: &Path, identity: Identity, wanted: &str) -> GroupId {
-    let path = dir.join(format!("data-{}/node.redb", identity.node.0));
+    let path = dir.join(format!("data-{}/state.redb", identity.node.0));
     let opened = Store::open(&path, identity, Options::small(1)).expect("a stopped node's file opens");
     let mut state = opened.store.state(0);
     let mut changed = None;

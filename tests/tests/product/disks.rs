@@ -6,10 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp")
-        .args(["-r", "--sparse=always"])
-        .args([from, to])
-        .status();
+    let copied = Command::new("cp").arg("-r").args([from, to]).status();
     // Of a running node, a temporary file may be gone before it is copied.
     copied.expect("cp runs");
     assert!(to.join("cluster.json").exists(), "nothing was copied");

@@ -11,6 +11,7 @@ mod dashboards;
 mod decoders;
 mod disks;
 mod failing_disk;
+mod files;
 mod formation;
 mod full_disk;
 mod kill_nine;

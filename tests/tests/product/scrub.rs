@@ -2,15 +2,13 @@
 //! what is damaged; before that, passes over the sound file are counted.
 
 use flotilla_tests::cluster::{Cluster, wait_until};
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Longer than a memtable may be, so that a checkpoint brings some of it to redb's part.
+/// Longer than a memtable may be, so that a checkpoint brings some of it to the state file.
 const KEYS: usize = 3_000;
 const VALUE_BYTES: usize = 1_000;
-/// redb's part of the file is smaller.
-const LOOKED_AT_BYTES: u64 = 64 << 20;
 
 fn value(key: usize) -> String {
     format!("value-{key:06}-").repeat(VALUE_BYTES / 13)
@@ -28,14 +26,14 @@ fn fill(port: u16) {
     }
 }
 
-/// Flips a bit in every copy of a value in redb's part. Returns how many there were.
+/// Flips a bit in every copy of a value in the state file. Returns how many there were.
 fn damage(path: &Path, value: &str) -> usize {
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .open(path)
-        .expect("the node file");
-    let part = read_start(&file);
+        .expect("the state file");
+    let part = std::fs::read(path).expect("the state file");
     let found: Vec<usize> = part
         .windows(value.len())
         .enumerate()
@@ -48,13 +46,6 @@ fn damage(path: &Path, value: &str) -> usize {
     found.len()
 }
 
-fn read_start(file: &File) -> Vec<u8> {
-    let mut part = vec![0; LOOKED_AT_BYTES as usize];
-    file.read_exact_at(&mut part, 0)
-        .expect("the file is sparse and long");
-    part
-}
-
 #[test]
 fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
     let more = [
@@ -64,7 +55,7 @@ fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
         "--storage-scrub-interval=1s",
     ];
     let mut cluster = Cluster::start(1, 1, &more);
-    let path = cluster.dir.path().join("data-1/node.redb");
+    let path = cluster.dir.path().join("data-1/state.redb");
     let node = &mut cluster.nodes[0];
     fill(node.resp_port);
     wait_until("a checkpoint", || {
@@ -79,7 +70,7 @@ fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
 
     assert!(
         damage(&path, &value(7)) > 0,
-        "INVALID: the first keys are not in redb's part yet"
+        "INVALID: the first keys are not in the state file yet"
     );
     let mut status = None;
     wait_until("the scrubber finds it", || {
@@ -90,6 +81,6 @@ fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
     let log = std::fs::read_to_string(&node.log).expect("the node's log");
     let told = log
         .lines()
-        .filter(|line| line.contains("cannot scrub: the node file is damaged"));
+        .filter(|line| line.contains("cannot scrub: the store is damaged"));
     assert_eq!(told.count(), 1, "{log}");
 }

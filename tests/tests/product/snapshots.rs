@@ -1,5 +1,5 @@
 //! A node that was down while the others cut their logs comes back by snapshots: real processes, small logs, kill -9 in
-//! the middle of the installs. Afterwards the node files are opened side by side and hold the same keys and values.
+//! the middle of the installs. Afterwards the stores are opened side by side and hold the same keys and values.
 
 use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use multiraft::{GroupId, NodeId};
@@ -88,7 +88,7 @@ fn content(directory: &Path, cluster: ClusterId, node: u64) -> Content {
         cluster,
         node: NodeId(node),
     };
-    let path = directory.join(format!("data-{node}")).join("node.redb");
+    let path = directory.join(format!("data-{node}")).join("state.redb");
     let opened = Store::open(&path, identity, Options::small(1)).expect("a stopped node's file opens");
     let state = opened.store.state(0);
     // The meta group is written to while the nodes stop one by one: it hears who leads instead.
@@ -106,8 +106,8 @@ fn content(directory: &Path, cluster: ClusterId, node: u64) -> Content {
 
 fn file_bytes(directory: &Path, node: usize) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let file = directory.join(format!("data-{node}")).join("node.redb");
-    std::fs::metadata(file).expect("the node file is there").blocks() * 512
+    let file = directory.join(format!("data-{node}")).join("state.redb");
+    std::fs::metadata(file).expect("the state file is there").blocks() * 512
 }
 
 #[test]

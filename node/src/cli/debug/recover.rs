@@ -28,7 +28,7 @@
 //! What the lost nodes acknowledged and nobody else has is gone. Entries at the end of the log that goes on take effect, also where no
 //! client heard that they did.
 
-use super::{NODE_FILE, failure, open};
+use super::{LogDirectory, failure, open};
 use crate::cli::cluster::bound;
 use crate::cli::output::{self, Align, Format, KeyFormat, json_list, table};
 use crate::cluster::admission::RULES;
@@ -73,6 +73,8 @@ pub(in crate::cli) struct CollectArguments {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    #[command(flatten)]
+    log: LogDirectory,
 }
 
 #[derive(Debug, Args)]
@@ -99,6 +101,8 @@ pub(in crate::cli) struct ApplyArguments {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    #[command(flatten)]
+    log: LogDirectory,
     /// Do it. Without this, it is only shown.
     #[arg(long)]
     yes: bool,
@@ -106,8 +110,8 @@ pub(in crate::cli) struct ApplyArguments {
 
 pub(super) fn run(command: &RecoverCommand, output: Format) -> Result<(), Failure> {
     match command {
-        RecoverCommand::Collect(CollectArguments { data_dir }) => {
-            let info = Info::of(&open(data_dir)?)?;
+        RecoverCommand::Collect(CollectArguments { data_dir, log }) => {
+            let info = Info::of(&open(&log.files(data_dir))?)?;
             output::print(&write(INFO, &info));
             Ok(())
         }
@@ -178,20 +182,23 @@ fn read<T: DeserializeOwned>(kind: &str, path: &Path) -> Result<T, Failure> {
 }
 
 fn apply(arguments: &ApplyArguments, output: Format) -> Result<(), Failure> {
-    let ApplyArguments { plan, data_dir, yes } = arguments;
+    let ApplyArguments {
+        plan,
+        data_dir,
+        log,
+        yes,
+    } = arguments;
     let plan: Plan = read(PLAN, plan)?;
     if !data_dir.is_dir() {
         let message = format!("{} is no directory", data_dir.display());
         return Err(Failure::new(Code::NotFound, message).hint("name the node's data directory"));
     }
-    let offline = match yes {
-        // It says so if there is none, and never makes one.
-        false => open(data_dir)?,
-        true => {
-            drop(open(data_dir)?);
-            Offline::open_to_amend(&data_dir.join(NODE_FILE)).map_err(failure)?
-        }
-    };
+    let files = log.files(data_dir);
+    let mut offline = open(&files)?;
+    if *yes {
+        drop(offline);
+        offline = Offline::open_to_amend(&files).map_err(failure)?;
+    }
     let node = offline.identity().node;
     let mut changes = find_changes(&plan, &offline)?;
     let is_done = changes.iter().all(|change| change.is_done);

@@ -109,10 +109,7 @@ impl Nemesis {
         if old.exists() {
             fs::remove_dir_all(&old).expect("a copy");
         }
-        let copied = Command::new("cp")
-            .args(["-r", "--sparse=always"])
-            .args([data, old])
-            .status();
+        let copied = Command::new("cp").arg("-r").args([data, old]).status();
         assert!(copied.expect("cp runs").success(), "the disk is copied");
     }
 

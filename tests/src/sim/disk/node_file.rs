@@ -27,7 +27,7 @@ const CRASHES_AT_START: u64 = 60;
 /// In permille of crashes: the system lives on, and with it what it cached.
 const KILLS: u64 = 400;
 
-/// Sizes of a node file.
+/// Sizes of a store.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sim) struct Sizes {
     pub(in crate::sim) ring_bytes: u64,
@@ -144,7 +144,7 @@ impl NodeFile {
                 .chance(CRASHES_AT_START)
                 .then(|| Cut::watch(&self.disk, &mut self.rng));
             let opened = Store::open_on(Arc::clone(&self.disk) as _, identity, self.options());
-            let opened = opened.unwrap_or_else(|error| panic!("a node file does not open: {error}"));
+            let opened = opened.unwrap_or_else(|error| panic!("a store does not open: {error}"));
             match cut {
                 None => return (opened.store, opened.groups),
                 Some(cut) => self.survive(cut),

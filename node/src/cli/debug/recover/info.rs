@@ -26,7 +26,7 @@ const BARRED: &[u8] = &[0x00, 0x02];
 pub(super) struct Info {
     pub(super) cluster: String,
     pub(super) node: u64,
-    /// The uuid of its node file.
+    /// The uuid of its state file.
     pub(super) file: String,
     /// The newest record of its log: whatever changes a replica adds one.
     pub(super) last_record: u64,

@@ -17,7 +17,7 @@ use multiraft::{
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use store_redb::{ClusterId, Identity, Options, Store};
+use store_redb::{ClusterId, Files, Identity, Options, Store};
 
 struct Deaf;
 
@@ -51,14 +51,14 @@ impl Left {
             node: NodeId(1),
         };
         let options = Options::new(1).with_ring(1 << 20);
-        let opened = Store::open(&self.0.path().join(NODE_FILE), identity, options).unwrap();
+        let opened = Store::open_files(&Files::in_directory(self.0.path()), identity, options).unwrap();
         opened.store.connect(vec![Arc::new(Deaf)]);
         opened.store.storage(0).submit(batch);
         assert!(opened.store.commit_once());
     }
 
     fn plan(&self, change: impl FnOnce(&mut Plan)) {
-        let info = Info::of(&open(self.0.path()).unwrap()).unwrap();
+        let info = Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap();
         let mut plan = plan::plan(&[info], None).unwrap();
         change(&mut plan);
         std::fs::write(self.0.path().join("plan"), write(PLAN, &plan)).unwrap();
@@ -68,13 +68,14 @@ impl Left {
         let arguments = ApplyArguments {
             plan: self.0.path().join("plan"),
             data_dir: self.0.path().to_owned(),
+            log: LogDirectory::default(),
             yes,
         };
         apply(&arguments, Format::Table).map_err(|failure| failure.code)
     }
 
     fn verdicts(&self) -> Vec<Verdict> {
-        let info = Info::of(&open(self.0.path()).unwrap()).unwrap();
+        let info = Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap();
         let plan = plan::plan(&[info], None).unwrap();
         plan.items.iter().map(|item| item.verdict).collect()
     }
@@ -83,7 +84,7 @@ impl Left {
 #[test]
 fn nothing_is_changed_without_yes_and_nothing_twice_with_it() {
     let left = Left::new();
-    let records = || open(left.0.path()).unwrap().last_record();
+    let records = || open(&Files::in_directory(left.0.path())).unwrap().last_record();
     let before = records();
     assert_eq!(left.apply(false), Err(Code::Usage));
     assert_eq!(
@@ -150,7 +151,7 @@ impl Left {
     /// What `collect` says of a group after these commands were added to its log.
     fn after(&self, group: GroupId, commands: Vec<Bytes>) -> info::Replica {
         let of = |info: Info| info.items.into_iter().find(|item| item.id == group.0).unwrap();
-        let before = of(Info::of(&open(self.0.path()).unwrap()).unwrap());
+        let before = of(Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap());
         let entries = (before.last.index + 1..)
             .zip(commands)
             .map(|(index, command)| Entry {
@@ -173,7 +174,7 @@ impl Left {
             writes: vec![write],
             ..LogBatch::default()
         });
-        of(Info::of(&open(self.0.path()).unwrap()).unwrap())
+        of(Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap())
     }
 }
 

@@ -1,0 +1,77 @@
+//! How much memory a node needs by its options, and whether it may have that much. `tests/peers/storage.py` measures what it takes.
+
+use crate::options::NodeOptions;
+use std::path::Path;
+
+const MIB: u64 = 1 << 20;
+
+/// The program, its threads and buffers; and for each worker, the newest entries and the requests under way.
+const BASE: u64 = 48 * MIB;
+const PER_WORKER: u64 = 48 * MIB;
+
+/// Bytes that a node takes under full load, to a fifth.
+#[derive(Debug, PartialEq, Eq)]
+struct Need {
+    /// When checkpoints fall behind, and the memtables hold four times their limit.
+    running: u64,
+    /// A start reads what the log holds: two intervals between checkpoints, a quarter of the ring each.
+    starting: u64,
+}
+
+impl Need {
+    fn of(options: &NodeOptions) -> Need {
+        let storage = &options.storage;
+        let base = BASE + options.workers as u64 * PER_WORKER;
+        Need {
+            running: base + storage.cache_bytes / 4 * 5 + storage.memtable_bytes * 5,
+            starting: base + storage.ring_bytes / 2,
+        }
+    }
+}
+
+/// Says it in the log.
+pub(super) fn tell(options: &NodeOptions) {
+    let (node, Need { running, starting }) = (options.node_id.0, Need::of(options));
+    let (running_mib, starting_mib) = (running / MIB, starting / MIB);
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    match limit(Path::new("/sys/fs/cgroup"), &groups).filter(|limit| *limit < running.max(starting)) {
+        None => tracing::info!(
+            node,
+            running_mib,
+            starting_mib,
+            "memory that this node needs under full load, about"
+        ),
+        Some(limit) => tracing::warn!(
+            node,
+            running_mib,
+            starting_mib,
+            limit_mib = limit / MIB,
+            "this node may need more memory than it is allowed, and be killed: lower storage.memtable_bytes for running, \
+             storage.ring_bytes for starting"
+        ),
+    }
+}
+
+/// The lowest limit of the process's control group and those above it: a container's, or a service's.
+fn limit(root: &Path, groups: &str) -> Option<u64> {
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let of = |group: &Path| {
+        let text = std::fs::read_to_string(root.join(group).join("memory.max")).ok()?;
+        text.trim().parse().ok()
+    };
+    Path::new(own).ancestors().filter_map(of).min()
+}
+
+#[test]
+fn the_lowest_limit_above_a_process_counts() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(root.path().join("slice/service")).unwrap();
+    let set =
+        |group: &str, text: &str| std::fs::write(root.path().join(group).join("memory.max"), text).unwrap();
+    set("slice/service", "max\n");
+    assert_eq!(limit(root.path(), "0::/slice/service\n"), None);
+    set("slice", "2000\n");
+    set("", "3000\n");
+    assert_eq!(limit(root.path(), "0::/slice/service\n"), Some(2000));
+    assert_eq!(limit(root.path(), "0::/\n"), Some(3000));
+}

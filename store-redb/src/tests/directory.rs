@@ -1,0 +1,342 @@
+//! The two files in a real directory: what lies there, what is converted or resized, and which pairs are refused.
+
+use super::format::{fixture, unpack};
+use super::node::{Node, put, replica};
+use super::world::{IDENTITY, options};
+use crate::limits::{BRIEF_ROWS, RING_AT};
+use crate::{Closed, Disk, Files, Identity, Offline, OpenError, Options, Store, system_entropy};
+use bytes::Bytes;
+use multiraft::{GroupId, NodeId, RaftStorage};
+use std::fs;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+const GROUP: GroupId = GroupId(2);
+
+fn sizes() -> Options {
+    Options {
+        entropy: system_entropy,
+        ..options(1)
+    }
+}
+
+fn open(directory: &Path, options: Options) -> Result<Node, OpenError> {
+    Store::open_files(&Files::in_directory(directory), IDENTITY, options).map(Node::of)
+}
+
+fn founded() -> (tempfile::TempDir, Node) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = open(directory.path(), sizes()).unwrap();
+    node.found(GROUP, replica(GROUP));
+    node.commit();
+    (directory, node)
+}
+
+fn write(node: &mut Node, keys: std::ops::Range<usize>) {
+    for key in keys {
+        node.write(GROUP, 1, &[put(&format!("{key:04}"), "value")], 0);
+        node.commit();
+    }
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let found = fs::read_dir(directory).unwrap();
+    let mut names: Vec<_> = found
+        .map(|found| found.unwrap().file_name().into_string().unwrap())
+        .collect();
+    names.sort();
+    names
+}
+
+/// Why a start is refused; it leaves no file behind, and a look says the same.
+fn refusal(directory: &Path) -> String {
+    let before = names(directory);
+    let Err(OpenError::Corrupt(why)) = open(directory, sizes()) else {
+        panic!("it is not refused as damaged");
+    };
+    assert_eq!(names(directory), before);
+    assert!(Offline::open_files(&Files::in_directory(directory)).is_err());
+    why
+}
+
+#[test]
+fn a_new_store_is_two_plain_files_and_a_signpost() {
+    let (directory, node) = founded();
+    assert_eq!(names(directory.path()), ["log", "node.redb", "state.redb"]);
+    let found = |name| fs::metadata(directory.path().join(name)).unwrap();
+    assert_eq!(found("log").len(), RING_AT + sizes().ring_bytes);
+    assert!(
+        found("log").blocks() * 512 >= found("log").len(),
+        "it has its space"
+    );
+    assert!(found("state.redb").len() < 4 << 20);
+    assert!(
+        found("node.redb").len() < 100 << 10,
+        "{}",
+        found("node.redb").len()
+    );
+    drop(node);
+    for name in ["node.redb", "state.redb"] {
+        let opened = Store::open(&directory.path().join(name), IDENTITY, sizes()).unwrap();
+        assert_eq!(opened.groups.len(), 1, "by {name}");
+    }
+}
+
+#[test]
+fn a_file_that_is_missing_empty_or_cut_short_is_refused() {
+    for (name, length, expected) in [
+        ("log", None, "the log is missing"),
+        ("log", Some(0), "the log is missing"),
+        ("log", Some(100_000), "the log is cut short"),
+        ("state.redb", None, "the state file is missing"),
+        ("state.redb", Some(20_000), "the state file is cut short"),
+        ("state.redb", Some(0), "the state file is missing"),
+    ] {
+        for is_closed in [false, true] {
+            let (directory, node) = founded();
+            is_closed.then(|| node.into_store().close());
+            let path = directory.path().join(name);
+            match length {
+                None => fs::remove_file(path),
+                Some(length) => fs::File::options()
+                    .write(true)
+                    .open(path)
+                    .unwrap()
+                    .set_len(length),
+            }
+            .unwrap();
+            let why = refusal(directory.path());
+            assert!(why.contains(expected), "{name}, {length:?}: {why}");
+        }
+    }
+}
+
+#[test]
+fn a_signpost_alone_is_no_new_store() {
+    let (directory, node) = founded();
+    drop(node);
+    ["log", "state.redb"]
+        .map(|name| fs::remove_file(directory.path().join(name)))
+        .into_iter()
+        .for_each(Result::unwrap);
+    assert!(refusal(directory.path()).contains("the state file is missing"));
+}
+
+#[test]
+fn a_start_that_finds_a_long_log_has_it_shortened() {
+    let (directory, mut node) = founded();
+    write(&mut node, 0..20);
+    node.into_store().close();
+    let mut node = open(directory.path(), sizes()).unwrap();
+    assert!(node.store.stats().ring_used_bytes > sizes().ring_bytes / 4);
+    for _ in 0..2 {
+        assert!(node.storage.cut_wanted().is_some());
+        node.checkpoint();
+    }
+    assert_eq!(
+        (node.store.stats().ring_used_bytes, node.storage.cut_wanted()),
+        (0, None)
+    );
+}
+
+#[test]
+fn a_log_of_another_node_or_store_is_refused_and_another_file_is_left_alone() {
+    let (directory, node) = founded();
+    drop(node);
+    let log = directory.path().join("log");
+    for (node, expected) in [
+        (IDENTITY.node, "another state file"),
+        (NodeId(8), "that of node 8"),
+    ] {
+        let other = tempfile::tempdir().unwrap();
+        let files = Files::in_directory(other.path());
+        Store::open_files(&files, Identity { node, ..IDENTITY }, sizes()).unwrap();
+        fs::copy(&files.log, &log).unwrap();
+        let why = refusal(directory.path());
+        assert!(why.contains(expected), "{why}");
+    }
+    let empty = tempfile::tempdir().unwrap();
+    fs::write(empty.path().join("log"), "somebody's notes").unwrap();
+    assert!(refusal(empty.path()).contains("another file has its name"));
+    assert_eq!(fs::read(empty.path().join("log")).unwrap(), b"somebody's notes");
+}
+
+#[test]
+fn an_old_file_beside_a_new_one_is_refused() {
+    for (name, expected) in [
+        ("log", "the log is older"),
+        ("state.redb", "the state file is older"),
+    ] {
+        for (restarts, writes) in [(false, 3), (true, 0), (true, 3), (false, 200)] {
+            let (directory, mut node) = founded();
+            write(&mut node, 0..3);
+            node.checkpoint();
+            let (path, copy) = (directory.path().join(name), directory.path().join("copy"));
+            fs::copy(&path, &copy).unwrap();
+            if restarts {
+                drop(node);
+                node = open(directory.path(), sizes()).unwrap();
+            }
+            for key in 3..3 + writes {
+                write(&mut node, key..key + 1);
+                node.checkpoint();
+                node.truncate();
+            }
+            write(&mut node, 1000..1001);
+            drop(node);
+            fs::rename(copy, path).unwrap();
+            let why = refusal(directory.path());
+            assert!(why.contains(expected), "{name}, {restarts}, {writes}: {why}");
+            let looked = Offline::open_files(&Files::in_directory(directory.path())).unwrap_err();
+            assert!(
+                looked.to_string().contains("copied while their node ran"),
+                "{looked}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_log_may_lie_elsewhere() {
+    let (directory, mut node) = founded();
+    write(&mut node, 0..3);
+    drop(node);
+    let elsewhere = tempfile::tempdir().unwrap();
+    let files = Files::in_directory(directory.path()).with_log_in(elsewhere.path());
+    let refused = Store::open_files(&files, IDENTITY, sizes()).unwrap_err();
+    assert!(refused.to_string().contains("storage.log_dir"), "{refused}");
+    fs::rename(directory.path().join("log"), &files.log).unwrap();
+    let node = Node::of(Store::open_files(&files, IDENTITY, sizes()).unwrap());
+    assert_eq!(node.group(GROUP).len(), 3);
+}
+
+#[test]
+fn a_start_gives_the_log_the_size_that_is_asked_for_if_what_it_holds_fits() {
+    let (directory, mut node) = founded();
+    let (small, large) = (sizes().ring_bytes, 4 * sizes().ring_bytes);
+    let mut keys = 0;
+    // The first ring is lapped; the last one holds more than half of a small one.
+    for (writes, is_checkpointed, asked, expected) in [
+        (75, true, large, large),
+        (20, true, small, small),
+        (0, true, large, large),
+        (60, false, small, large),
+    ] {
+        for _ in 0..writes {
+            write(&mut node, keys..keys + 1);
+            keys += 1;
+            if is_checkpointed && keys % 10 == 0 {
+                node.checkpoint();
+            }
+        }
+        drop(node);
+        fs::write(directory.path().join("log.new"), "left by a crash").unwrap();
+        let options = Options {
+            ring_bytes: asked,
+            ..sizes()
+        };
+        node = open(directory.path(), options).unwrap();
+        assert_eq!(node.group(GROUP).len(), keys);
+        let length = fs::metadata(directory.path().join("log")).unwrap().len();
+        assert_eq!(
+            (node.store.stats().ring_bytes, length),
+            (expected, RING_AT + expected)
+        );
+        assert_eq!(names(directory.path()), ["log", "node.redb", "state.redb"]);
+    }
+}
+
+/// The fixture, as a sparse file.
+fn put_format_1(path: &Path) {
+    let disk = unpack(&fs::read(fixture("format-1.pack")).unwrap());
+    let file = fs::File::create(path).unwrap();
+    file.set_len(disk.bytes().unwrap()).unwrap();
+    for at in disk.blocks() {
+        let mut block = [0; 4096];
+        disk.read_at(at, &mut block).unwrap();
+        file.write_all_at(&block, at).unwrap();
+    }
+}
+
+#[test]
+fn a_node_file_of_format_1_becomes_the_state_file_where_it_lies() {
+    for was_named in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let (files, former) = (
+            Files::in_directory(directory.path()),
+            directory.path().join("node.redb"),
+        );
+        put_format_1(&former);
+        let (inode, groups) = (
+            fs::metadata(&former).unwrap().ino(),
+            Offline::open_files(&files).unwrap().groups().len(),
+        );
+        let other = Identity {
+            node: NodeId(8),
+            ..IDENTITY
+        };
+        let length = fs::metadata(&former).unwrap().len();
+        assert_eq!(Store::open_files(&files, other, sizes()).unwrap_err().code(), 72);
+        assert_eq!(names(directory.path()), ["node.redb"]);
+        assert_eq!(
+            fs::metadata(&former).unwrap().len(),
+            length,
+            "it is left as it was"
+        );
+        if was_named {
+            // A crash came between the new name and the signpost.
+            drop(open(directory.path(), sizes()).unwrap());
+            fs::remove_file(&former).unwrap();
+            fs::hard_link(&files.state, &former).unwrap();
+        }
+        assert_eq!(files.unconverted(), Some(former.clone()));
+        assert_eq!(open(directory.path(), sizes()).unwrap().restored.len(), groups);
+        let state = fs::metadata(&files.state).unwrap();
+        assert!(state.ino() == inode && state.len() < 16 << 20 && state.nlink() == 1);
+        assert_eq!(files.unconverted(), None);
+
+        // A backup from before is put there: beside the state, and in its place.
+        put_format_1(&former);
+        assert!(refusal(directory.path()).contains("is not the signpost"));
+        fs::remove_file(&files.state).unwrap();
+        assert!(refusal(directory.path()).contains("the state file is older"));
+    }
+}
+
+#[test]
+fn a_stop_in_a_hurry_writes_no_long_checkpoint_and_gives_up_one_that_runs() {
+    for (rows, is_running, expected) in [
+        (10, false, Closed::Plain),
+        (10, true, Closed::Plain),
+        (BRIEF_ROWS + 1, false, Closed::WithLog),
+        (BRIEF_ROWS + 1, true, Closed::WithLog),
+    ] {
+        let (directory, mut node) = founded();
+        for row in 0..rows {
+            node.state
+                .put(GROUP, &row.to_be_bytes(), Bytes::from_static(b"in no entry"));
+        }
+        write(&mut node, 0..3);
+        if is_running {
+            node.freeze();
+            node.store.engine().is_hurried.store(true, Ordering::Relaxed);
+            assert_eq!(node.store.checkpoint_once(), expected == Closed::Plain);
+        }
+        assert_eq!(node.into_store().close_soon(), expected);
+        let files = Files::in_directory(directory.path());
+        drop(redb::ReadOnlyDatabase::open(&files.state).expect("it needs no repair"));
+        let offline = Offline::open_files(&files).unwrap();
+        assert!(offline.was_closed() && offline.check().unwrap().1.is_empty());
+        drop(offline);
+        let written = if expected == Closed::Plain {
+            rows as usize
+        } else {
+            0
+        };
+        assert_eq!(
+            open(directory.path(), sizes()).unwrap().group(GROUP).len(),
+            3 + written
+        );
+    }
+}

@@ -1,0 +1,68 @@
+//! A real node's two files: where they lie, what a stop leaves of them, and what is said when one is not there.
+
+use flotilla_tests::cluster::{Cluster, flotilla};
+use std::path::Path;
+use std::process::Command;
+
+/// More than a stop writes out.
+const KEYS: usize = 20_000;
+
+fn connect(port: u16) -> redis::Connection {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
+    client.get_connection().expect("a ready node takes connections")
+}
+
+/// Exit code and standard error of `debug store check`.
+fn check(data: &Path, more: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new(flotilla());
+    let output = command
+        .args(["debug", "store", "check"])
+        .arg(data)
+        .args(more)
+        .output();
+    let output = output.expect("the binary runs");
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&output.stderr).into_owned(),
+    )
+}
+
+#[test]
+fn a_stop_copies_nothing_and_the_log_is_found_where_the_option_says() {
+    let elsewhere = tempfile::tempdir().expect("a directory");
+    let log_dir = ["--storage-log-dir", elsewhere.path().to_str().expect("UTF-8")];
+    let mut cluster = Cluster::start(1, 1, &[&log_dir[..], &["--storage-ring-bytes=256MiB"]].concat());
+    let (data, node) = (cluster.dir.path().join("data-1"), &mut cluster.nodes[0]);
+    let mut pipe = redis::pipe();
+    for key in 0..KEYS {
+        pipe.set(key, key).ignore();
+    }
+    pipe.exec(&mut connect(node.resp_port)).expect("writes are taken");
+    let state_bytes = || data.join("state.redb").metadata().expect("a state file").len();
+    let before = state_bytes();
+    assert!(node.stop().success());
+    assert!(state_bytes() <= before && !data.join("log").exists());
+    let said = std::fs::read_to_string(&node.log).expect("a log");
+    assert!(
+        said.contains("closed=WithLog") && said.contains("memory"),
+        "{said}"
+    );
+    assert_eq!(check(&data, &["--log-dir", log_dir[1]]), (Some(0), String::new()));
+    let (code, said) = check(&data, &[]);
+    assert!(code == Some(71) && said.contains("--log-dir"), "{said}");
+
+    node.forget(log_dir[0]);
+    node.spawn();
+    assert_eq!(node.bury().code(), Some(71));
+    let said = std::fs::read_to_string(&node.log).expect("a log");
+    assert!(said.contains("is storage.log_dir right"), "{said}");
+
+    std::fs::copy(elsewhere.path().join("log"), data.join("log")).expect("a plain file");
+    node.spawn();
+    node.wait_ready();
+    let found = redis::cmd("DBSIZE").query(&mut connect(node.resp_port));
+    assert_eq!(found, Ok(KEYS));
+    node.kill();
+    let (code, said) = check(&data, &[]);
+    assert!(code == Some(0) && said.contains("copied while it ran"), "{said}");
+}
