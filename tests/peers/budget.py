@@ -39,11 +39,11 @@ def datagrams():
 
 
 class Cluster:
-    def __init__(self, binary, directory, ranges):
-        self.binary, self.directory, self.nodes = binary, directory, []
+    def __init__(self, binary, directory, ranges, port=7600):
+        self.binary, self.directory, self.nodes, self.port = binary, directory, [], port
         self.run("cert", "ca", "--dir", directory)
         self.run("cert", "client", "--dir", directory)
-        members = ",".join(f"{i + 1}=127.0.0.1:{7600 + 10 * i}" for i in range(3))
+        members = ",".join(f"{i + 1}=127.0.0.1:{self.port + 10 * i}" for i in range(3))
         for i in range(3):
             self.start("--ranges", ranges, "--initial-cluster", members)
         for i in range(3):
@@ -53,7 +53,7 @@ class Cluster:
         """The next node."""
         d, i = self.directory, len(self.nodes)
         self.run("cert", "node", "--dir", d, "--id", str(i + 1), "--host", "127.0.0.1")
-        port = 7600 + 10 * i
+        port = self.port + 10 * i
         self.nodes.append(subprocess.Popen(
             [self.binary, "start", "--node-id", str(i + 1), "--data-dir", f"{d}/data-{i}", *options,
              "--listen-quic", f"127.0.0.1:{port}", "--listen-http", f"127.0.0.1:{port + 1}",
@@ -67,7 +67,7 @@ class Cluster:
     def wait_ready(self, node):
         for _ in range(600):
             try:
-                if urllib.request.urlopen(f"http://127.0.0.1:{7601 + 10 * node}/readyz", timeout=1).status == 200:
+                if urllib.request.urlopen(f"http://127.0.0.1:{self.port + 1 + 10 * node}/readyz", timeout=1).status == 200:
                     return
             except OSError:
                 time.sleep(0.1)
@@ -75,7 +75,7 @@ class Cluster:
 
     def bench(self, op, clients, seconds, warmup):
         d = self.directory
-        endpoints = ",".join(f"127.0.0.1:{7600 + 10 * i}" for i in range(3))
+        endpoints = ",".join(f"127.0.0.1:{self.port + 10 * i}" for i in range(3))
         return subprocess.Popen(
             [self.binary, "bench", "--endpoints", endpoints, "--ca", f"{d}/ca.crt", "--cert", f"{d}/client.crt",
              "--key", f"{d}/client.key", "--op", op, "--clients", str(clients), "--connections", "8", "--keys", "100000",

@@ -4,9 +4,9 @@
     tests/peers/storage.py BINARY puts --before BINARY   puts of two builds in turns, with 1, 64 and 256 clients
     tests/peers/storage.py BINARY memory                 what a node takes at most, beside what its log says it needs; and
                                                          how long it takes to stop under that load
-    --rounds 5
+    --rounds 15
 
-Needs redis-benchmark. Ports 7600 to 7629 of 127.0.0.1."""
+Needs redis-benchmark. Ports 7600 to 7659 of 127.0.0.1."""
 import argparse, os, re, subprocess, tempfile, time
 
 from budget import Cluster
@@ -17,20 +17,22 @@ LOADS = [("128MiB", "64MiB", "1GiB", 1000, 10**8, 60), ("32MiB", "64MiB", "512Mi
          ("32MiB", "64MiB", "512MiB", 100, 10**8, 45), ("32MiB", "64MiB", "512MiB", 1000, 100, 20)]
 
 
-def puts(binary, clients):
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(binary, directory, "16")
-        try:
-            return [report(cluster.bench("put", count, 3, 1))["operationsPerSecond"] for count in clients]
-        finally:
-            cluster.stop()
-
-
 def measure_puts(before, after, rounds):
+    """Both clusters run side by side and take short turns: the machine's speed changes within seconds. Which node leads what differs from
+    one cluster to the next, so every third round has new ones."""
     clients, found = [1, 64, 256], {before: [], after: []}
-    for number in range(rounds):
-        for binary in [before, after][:: 1 if number % 2 else -1]:
-            found[binary].append(puts(binary, clients))
+    for first in range(0, rounds, 3):
+        with tempfile.TemporaryDirectory() as one, tempfile.TemporaryDirectory() as other:
+            clusters = [Cluster(before, one, "16"), Cluster(after, other, "16", 7630)]
+            try:
+                for number in range(first, min(first + 3, rounds)):
+                    turns = clusters[:: 1 if number % 2 else -1]
+                    rates = [[report(cluster.bench("put", count, 1, 0))["operationsPerSecond"] for cluster in turns] for count in clients]
+                    for cluster, own in zip(turns, zip(*rates)):
+                        found[cluster.binary].append(own)
+            finally:
+                for cluster in clusters:
+                    cluster.stop()
     print("| clients | before/s | after/s | ratio |\n|--:|--:|--:|--:|")
     for count, old, new in zip(clients, zip(*found[before]), zip(*found[after])):
         print(f"| {count} | {spread(old, 0)} | {spread(new, 0)} | {spread([a / b for a, b in zip(new, old)])} |")
@@ -74,7 +76,7 @@ if __name__ == "__main__":
     parser.add_argument("binary")
     parser.add_argument("what", choices=["puts", "memory"])
     parser.add_argument("--before")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=15)
     arguments = parser.parse_args()
     if arguments.what == "memory":
         measure_memory(arguments.binary)
