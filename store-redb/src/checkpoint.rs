@@ -10,7 +10,7 @@ use crate::limits::{BRIEF_BYTES, BRIEF_ROWS, CUT_SHARE, SPACE_INTERVAL};
 use crate::memory::{Frozen, Memory, Size};
 use crate::slots::Chores;
 use crate::span::{Piece, Places};
-use crate::state_file::COMMITS;
+use crate::state_file::{COMMITS, StateFile};
 use crate::tables::{
     Base, Broken, CHUNKS, COLD, DATA, DataWriter, GROUPS, IDENTITY, IDENTITY_KEY, TOMBSTONES, cold_key,
     group_key, seal,
@@ -155,7 +155,7 @@ impl Engine {
         self.log_bytes_since_cut.store(0, Ordering::Relaxed);
         let mut chores = self.take_chores();
         if !self.store(&plan, &frozen, &mut chores) {
-            return false; // the cut stays running: the index takes its plan for written, so none may follow
+            return false;
         }
         self.advance_tail(&plan);
         self.finish_chores(chores);
@@ -206,8 +206,8 @@ impl Engine {
     /// Makes the plan and the frozen data durable, and lets reads see them there. False: a stop did not wait for it.
     fn store(&self, plan: &Plan, frozen: &[Arc<Frozen>], chores: &mut Chores) -> bool {
         match self.commit_checkpoint(plan, frozen, chores) {
-            Ok(true) => {}
-            Ok(false) => return false,
+            _ if self.state.is_cut_off() => return false,
+            Ok(()) => {}
             Err(broken) => self.broken("write a checkpoint", broken),
         }
         self.read_newest(|memory, base| {
@@ -219,7 +219,7 @@ impl Engine {
         true
     }
 
-    /// Whether the store stops, and a checkpoint of this size takes too long for it.
+    /// Whether a last checkpoint of this size takes too long for the stop.
     fn is_too_long(&self, size: Size) -> bool {
         self.is_hurried.load(Ordering::Relaxed) && (size.entries > BRIEF_ROWS || size.bytes > BRIEF_BYTES)
     }
@@ -227,8 +227,11 @@ impl Engine {
     /// Every worker's reads see what was committed last: `switch` changes the base, and what goes with it.
     pub(crate) fn read_newest(&self, switch: impl Fn(&mut Memory, Arc<Base>)) {
         let base = self.begin_read().and_then(|transaction| Base::open(&transaction));
-        let base = base.unwrap_or_else(|broken| self.broken("read a checkpoint", broken));
-        let base = Arc::new(base);
+        let base = match base {
+            Ok(base) => Arc::new(base),
+            Err(_) if self.state.is_cut_off() => return, // nobody reads any more
+            Err(broken) => self.broken("read a checkpoint", broken),
+        };
         for worker in 0..self.options.workers {
             switch(&mut self.memory(worker), Arc::clone(&base));
         }
@@ -261,45 +264,30 @@ impl Engine {
         Ok(())
     }
 
-    /// False: it was given up.
     fn commit_checkpoint(
         &self,
         plan: &Plan,
         frozen: &[Arc<Frozen>],
         chores: &mut Chores,
-    ) -> Result<bool, Broken> {
-        let mut size = plan.size();
-        frozen.iter().for_each(|frozen| size += frozen.table.size);
-        let goes_on = || !self.is_too_long(size);
+    ) -> Result<(), Broken> {
         let transaction = self.begin_write()?;
-        write_data(&transaction, frozen, chores, &goes_on)?;
-        self.write_cold(&transaction, plan, &goes_on)?;
-        // Once it is false it stays so.
-        if !goes_on() {
-            transaction.abort()?;
-            return Ok(false);
-        }
+        write_data(&transaction, frozen, chores, &self.state)?;
+        self.write_cold(&transaction, plan)?;
         write_rows(&transaction, plan)?;
         write_tombstones(&transaction, plan)?;
         self.commit(transaction, |row| {
             (row.tail, row.reflected) = (plan.bound, plan.reflected)
-        })?;
-        Ok(true)
+        })
     }
 
-    fn write_cold(
-        &self,
-        transaction: &WriteTransaction,
-        plan: &Plan,
-        goes_on: &dyn Fn() -> bool,
-    ) -> Result<(), Broken> {
+    fn write_cold(&self, transaction: &WriteTransaction, plan: &Plan) -> Result<(), Broken> {
         let mut cold = transaction.open_table(COLD)?;
         for (group, indexes) in &plan.remove {
-            for index in indexes.clone().take_while(|_| goes_on()) {
+            for index in indexes.clone() {
                 cold.remove(&cold_key(*group, Index(index)))?;
             }
         }
-        for (group, index, placed) in plan.spill.iter().take_while(|_| goes_on()) {
+        for (group, index, placed) in &plan.spill {
             let bytes = self.read_ring_bytes(*placed)?;
             crate::codec::read_entry(*group, *index, &bytes)?;
             let key = cold_key(*group, *index);
@@ -344,8 +332,7 @@ impl Engine {
     /// state machine did not say up to where its state goes, a split is younger than its groups' rows or was not replayed,
     /// or there is no disk space or no time: the next start applies it again.
     pub(crate) fn final_checkpoint(&self) -> bool {
-        let was_given_up = matches!(lock(&self.cuts).state, CutState::Running);
-        if was_given_up || self.is_too_long(self.memtable_size()) || !self.may_close() {
+        if self.state.is_cut_off() || self.is_too_long(self.memtable_size()) || !self.may_close() {
             return false;
         }
         let cut = self.begin_final_cut();
@@ -371,7 +358,7 @@ impl Engine {
             }
             index.plan(Some(tail))
         };
-        self.store(&plan, &frozen, &mut Chores::default())
+        !self.is_too_long(plan.size()) && self.store(&plan, &frozen, &mut Chores::default())
     }
 
     fn begin_final_cut(&self) -> CutId {
@@ -566,7 +553,7 @@ pub(crate) fn write_data(
     transaction: &WriteTransaction,
     frozen: &[Arc<Frozen>],
     chores: &mut Chores,
-    goes_on: &dyn Fn() -> bool,
+    file: &StateFile,
 ) -> Result<(), Broken> {
     let mut writer = DataWriter {
         data: transaction.open_table(DATA)?,
@@ -575,7 +562,8 @@ pub(crate) fn write_data(
     let mut slots: Vec<_> = frozen.iter().flat_map(|frozen| &frozen.table.slots).collect();
     slots.sort_by_key(|(slot, _)| **slot); // stable: what two workers hold of one slot has no key in common
     for (slot, pairs) in slots {
-        for (key, value) in pairs.iter().take_while(|_| goes_on()) {
+        for (key, value) in pairs {
+            file.check()?; // with a large cache redb would not notice for long
             writer.write(&slot.key(key), value.as_deref())?;
         }
     }

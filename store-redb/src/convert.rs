@@ -52,7 +52,9 @@ pub(crate) fn convert(disks: &Disks, identity: Identity, options: &Options) -> R
     if !is_one_disk(disks)? {
         return Ok(());
     }
-    let ring_bytes = rehearse(&disks.state, identity, options)?.next_ring_bytes(options);
+    let ring_bytes = rehearse(&disks.state, identity, options)?
+        .next_sizes(options)
+        .ring_bytes;
     if length_of(&*disks.log)? == 0 {
         check_space(&*disks.log, ring_bytes)?;
     }

@@ -47,7 +47,7 @@ pub fn exit_process(reason: ExitReason, message: String) -> ! {
 pub enum OpenError {
     /// Another process holds it.
     #[error(
-        "{0} is in use by another process; stop that node first, or give this one its own data directory"
+        "{0} is in use by another process; stop that node first, or give this one its own data directory, and storage.log_dir"
     )]
     Locked(PathBuf),
     /// It belongs to another node.
@@ -91,8 +91,8 @@ pub enum OpenError {
     Options(&'static str),
     /// The disk is too full for the log.
     #[error(
-        "the log needs {needed} bytes of disk space, {free} are free; free some, or use a smaller ring \
-             (storage.ring_bytes)"
+        "the log needs {needed} bytes of disk space, {free} are free; free some, or use another disk \
+             (storage.log_dir) or a smaller ring (storage.ring_bytes; one that is converted gets up to twice what it holds)"
     )]
     NoSpace {
         /// Bytes of a new log.

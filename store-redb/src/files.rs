@@ -123,7 +123,7 @@ impl Files {
         let state = self.find_state()?;
         let made: Vec<&PathBuf> = [&state, &self.log]
             .into_iter()
-            .filter(|path| !path.exists())
+            .filter(|path| !path.exists() && !path.is_symlink())
             .collect();
         let recovered = self.recover_from(&state, identity, options);
         if recovered
@@ -152,7 +152,9 @@ impl Files {
         };
         convert(&disks, identity, options)?;
         let recovered = Recovered::find(&disks, identity, options)?;
-        let next = with_suffix(&self.log, ".new");
+        // A link to another device stays one.
+        let path = self.log.canonicalize().unwrap_or_else(|_| self.log.clone());
+        let next = with_suffix(&path, ".new");
         let remove_next = || drop(fs::remove_file(&next));
         remove_next(); // a crash may have left one
         if !recovered.wants_ring_of(options) {
@@ -161,7 +163,7 @@ impl Files {
         let log = open(&next, Access::Write)?;
         match recovered.move_log(log.clone(), options) {
             Ok(()) => {
-                let renamed = fs::rename(&next, &self.log).and_then(|()| sync_name(&self.log));
+                let renamed = fs::rename(&next, &path).and_then(|()| sync_name(&path));
                 renamed.map_err(|source| io_error(&format!("replace {}", self.log.display()), source))?;
                 disks.log = log;
             }
@@ -196,6 +198,13 @@ impl Files {
 /// Opens a file and locks it.
 pub(crate) fn open(path: &Path, access: Access) -> Result<Arc<dyn Disk>, OpenError> {
     let failed = |action: &str, source| io_error(&format!("{action} {}", path.display()), source);
+    if path.is_symlink() && !path.exists() {
+        let what = format!(
+            "{} is a link to a file that is missing (is that mounted?)",
+            path.display()
+        );
+        return Err(OpenError::Corrupt(what));
+    }
     let writes = access == Access::Write;
     let mut options = OpenOptions::new();
     options.read(true).write(writes).create(writes).mode(FILE_MODE);

@@ -262,6 +262,7 @@ pub fn identity_seeds() -> Vec<Vec<u8>> {
         },
         reflected: 80,
         commits: 5,
+        stopped_at: 60,
     };
     vec![remembered.encode()]
 }

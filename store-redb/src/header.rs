@@ -206,6 +206,8 @@ pub(crate) struct Remembered {
     pub(crate) reflected: u64,
     /// Counts our transactions, from 1. Each record of the log names the last one before it, so an older state is known by them.
     pub(crate) commits: u64,
+    /// At the last clean stop the log had every record before this one.
+    pub(crate) stopped_at: u64,
 }
 
 impl Remembered {
@@ -227,6 +229,7 @@ impl Remembered {
             self.tail.sequence,
             self.reflected,
             self.commits,
+            self.stopped_at,
         ] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -241,7 +244,7 @@ impl Remembered {
         if format > FORMAT {
             return Ok(Err(format));
         }
-        if bytes.len() != FORMAT_1_LENGTH + if format == 1 { 0 } else { 8 } {
+        if bytes.len() != FORMAT_1_LENGTH + if format == 1 { 0 } else { 2 * 8 } {
             return Err(Malformed("the identity row has a wrong length"));
         }
         Ok(Ok(Remembered {
@@ -258,6 +261,7 @@ impl Remembered {
             },
             reflected: fields.u64(),
             commits: if format == 1 { 0 } else { fields.u64() },
+            stopped_at: if format == 1 { 0 } else { fields.u64() },
         }))
     }
 }

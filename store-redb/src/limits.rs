@@ -11,9 +11,13 @@ pub(crate) const RING_AT: u64 = 2 * BLOCK_BYTES;
 /// A redb file that holds nothing but an identity row is no longer than this.
 pub(crate) const NEW_STATE_BYTES_MAX: u64 = 4 << 20;
 
-/// A checkpoint of at most so many rows and bytes takes a moment: a stop in a hurry waits for no other.
+/// A checkpoint of at most so many rows and bytes takes a moment: a stop in a hurry begins no other.
 pub(crate) const BRIEF_ROWS: u64 = 4096;
 pub(crate) const BRIEF_BYTES: u64 = 4 << 20;
+
+/// So long such a stop waits for what the checkpoint's thread is doing, and so often it looks.
+pub(crate) const GRACE: Duration = Duration::from_millis(250);
+pub(crate) const GRACE_LOOK: Duration = Duration::from_millis(2);
 
 /// The largest ring.
 pub(crate) const RING_BYTES_MAX: u64 = 1 << 38;

@@ -10,7 +10,7 @@ use crate::files::{self, Access, Files};
 use crate::guard::Guard;
 use crate::header::{Position, Slot as HeaderSlot};
 use crate::limits::{BLOCK_BYTES, RING_BYTES_MIN};
-use crate::log_file::{read_header, read_slots};
+use crate::log_file::{length_of, read_header, read_slots};
 use crate::one_disk::split;
 use crate::options::Options;
 use crate::order::Order;
@@ -115,11 +115,17 @@ impl Offline {
     /// Opens a store for reading and keeps others from writing to it. `Locked` while a node runs on it; `Corrupt` if no node could
     /// start on it.
     pub fn open_files(files: &Files) -> Result<Offline, OpenError> {
-        let state = files::open(&files.find_state()?, Access::Read)?;
+        // What the system cached may be sound where the device is not.
+        let open = |path: &Path| {
+            let disk = files::open(path, Access::Read)?;
+            disk.forget(0..length_of(&*disk)?);
+            Ok::<_, OpenError>(disk)
+        };
+        let state = open(&files.find_state()?)?;
         Offline::open_medium(match files.log.exists() {
             true => Medium::Two(Disks {
                 state,
-                log: files::open(&files.log, Access::Read)?,
+                log: open(&files.log)?,
             }),
             false => Medium::One(state), // of format 1, or the log is missed
         })

@@ -45,7 +45,8 @@ impl Pair {
             (Some(header), ..=NEW_STATE_BYTES_MAX) if header.incarnation == 0 => {
                 create_again(state, LogFile::open(log, header)?, identity, options)?
             }
-            (Some(_), 0) => {
+            (Some(header), 0) => {
+                check_origin(&header, identity, header.file_uuid)?;
                 return Err(corrupt(
                     "the state file is missing or empty, but its log is there",
                 ));
@@ -68,14 +69,30 @@ impl Pair {
 
     /// From now on the state refuses a log that lacks this start. On a full disk the next checkpoint sees to that.
     pub(crate) fn remember_start(&mut self, incarnation: u64) -> Result<(), OpenError> {
-        let free = self.state.space().map_or(0, |space| space.free);
-        if free < 2 * NEED_BYTES_FIXED + self.state.bytes() / PAGE_BYTES {
+        if !has_space(&self.state) {
             return Ok(());
         }
         self.remembered.incarnation = incarnation;
         self.remembered.commits += 1;
         write_tables(&self.database, &self.remembered)
     }
+}
+
+/// From now on a state file that nobody has open refuses a log that ends before this record. It is left closed, also if it was cut off.
+pub(crate) fn remember_stop(file: &StateFile, record: u64, options: &Options) -> Result<(), OpenError> {
+    let mut state = State::open(file.disk(), options)?;
+    if has_space(file) {
+        state.remembered.stopped_at = record;
+        state.remembered.commits += 1;
+        write_tables(&state.database, &state.remembered)?;
+    }
+    state.database.close().map_err(open_error)
+}
+
+/// For a commit of the identity row, and with it of what redb knows of its pages.
+fn has_space(file: &StateFile) -> bool {
+    let free = file.space().map_or(0, |space| space.free);
+    free >= 2 * NEED_BYTES_FIXED + file.bytes() / PAGE_BYTES
 }
 
 /// Makes sure that what is read from here on is what the medium has. Returns the log's header.
@@ -180,6 +197,7 @@ fn newborn(identity: Identity, file_uuid: [u8; 16], salt: u64) -> Remembered {
         },
         reflected: 1,
         commits: 1,
+        stopped_at: 0,
     }
 }
 

@@ -72,26 +72,23 @@ impl Recovered {
         options.ring_bytes != self.ring.capacity() && self.ring.used() <= options.ring_bytes / 2
     }
 
-    /// Bytes of the ring that `move_log` makes.
-    pub(crate) fn next_ring_bytes(&self, options: &Options) -> u64 {
-        match self.wants_ring_of(options) {
-            true => options.ring_bytes,
-            false => self.ring.capacity(),
+    /// The sizes that `move_log` gives a log: those asked for, or enough for what it holds.
+    pub(crate) fn next_sizes(&self, options: &Options) -> Options {
+        let least = self.ring.capacity().min(2 * self.ring.used());
+        match least <= options.ring_bytes {
+            true => options.clone(),
+            false => options.clone().with_ring(least),
         }
     }
 
     /// Makes a new log of the records from the tail on, and closes both files.
     pub(crate) fn move_log(self, to: Arc<dyn Disk>, options: &Options) -> Result<(), OpenError> {
-        let (old, new) = (
-            self.pair.log.header(),
-            Header::first(&self.pair.remembered, options),
-        );
-        let size = if self.wants_ring_of(options) { &new } else { &old };
+        let new = Header::first(&self.pair.remembered, &self.next_sizes(options));
         let header = Header {
-            segment_bytes: size.segment_bytes,
-            segments: size.segments,
+            segment_bytes: new.segment_bytes,
+            segments: new.segments,
             first: new.first,
-            ..old
+            ..self.pair.log.header()
         };
         let guard = Arc::clone(&self.pair.guard);
         LogFile::create(guard.over(to), header, Some((&self.pair.log, self.ring.live())))?;
@@ -216,6 +213,8 @@ struct Scan<'a> {
     reflected: u64,
     /// See `Remembered::commits`.
     commits: u64,
+    /// See `Remembered::stopped_at`.
+    stopped_at: u64,
     /// Where the next record is expected.
     at: Position,
     incarnation: u64,
@@ -250,6 +249,7 @@ impl<'a> Scan<'a> {
             tail,
             reflected: remembered.reflected,
             commits: remembered.commits,
+            stopped_at: remembered.stopped_at,
             at: tail,
             incarnation: 0,
             groups: BTreeMap::new(),
@@ -398,6 +398,13 @@ impl<'a> Scan<'a> {
         }
         if self.at.sequence < self.reflected {
             return Err(older_log(self.at.sequence, self.reflected));
+        }
+        if self.at.sequence < self.stopped_at {
+            return Err(OpenError::Corrupt(format!(
+                "log record {} is unreadable, or the log is older than the state file: it had {} records when the node stopped",
+                self.at.sequence,
+                self.stopped_at - 1
+            )));
         }
         Ok(())
     }

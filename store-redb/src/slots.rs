@@ -72,8 +72,10 @@ impl Engine {
             run_chores(&transaction, &mut chores)?;
             self.commit(transaction, |_| {})
         });
-        if let Err(broken) = done {
-            self.broken("write a snapshot or delete an old one", broken);
+        match done {
+            _ if self.state.is_cut_off() => return false,
+            Ok(()) => {}
+            Err(broken) => self.broken("write a snapshot or delete an old one", broken),
         }
         self.read_newest(|memory, base| memory.base = Some(base));
         self.finish_chores(chores);

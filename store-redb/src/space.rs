@@ -275,9 +275,11 @@ impl Engine {
             return;
         }
         let started = Instant::now();
-        let held = self
-            .held_bytes()
-            .unwrap_or_else(|broken| self.broken("count free pages", broken));
+        let held = match self.held_bytes() {
+            Ok(held) => held,
+            Err(_) if self.state.is_cut_off() => return,
+            Err(broken) => self.broken("count free pages", broken),
+        };
         let reusable = written.saturating_sub(held);
         self.space.reusable.store(reusable, Ordering::Relaxed);
         counted.at = Some((started, started.elapsed()));

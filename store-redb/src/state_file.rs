@@ -8,7 +8,7 @@ use crate::pages;
 use redb::StorageBackend;
 use std::cell::Cell;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The redb file of one node.
@@ -20,6 +20,7 @@ pub(crate) struct StateFile {
     head: Mutex<Head>,
     /// Bytes that redb wrote.
     written: AtomicU64,
+    is_cut_off: AtomicBool,
 }
 
 thread_local! {
@@ -43,7 +44,31 @@ impl StateFile {
             length: AtomicU64::new(length),
             head: Mutex::default(),
             written: AtomicU64::new(0),
+            is_cut_off: AtomicBool::new(false),
         })
+    }
+
+    /// From now on every call of redb fails, and the file is as after a crash. Nothing else ends a commit, which reads and writes
+    /// all pages of its transaction once more.
+    pub(crate) fn cut_off(&self) {
+        self.is_cut_off.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    /// An error once it is cut off.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        match self.is_cut_off() {
+            true => Err(io::Error::other("the store stops")),
+            false => Ok(()),
+        }
+    }
+
+    /// For whoever opens the file again.
+    pub(crate) fn disk(&self) -> Guarded {
+        self.disk.clone()
     }
 
     /// Bytes in the file.
@@ -94,6 +119,7 @@ pub(crate) struct Backend(pub(crate) Arc<StateFile>);
 
 impl Backend {
     fn check(&self, offset: u64, length: usize) -> io::Result<()> {
+        self.0.check()?;
         match offset.checked_add(length as u64) {
             Some(end) if end <= self.0.bytes() => Ok(()),
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -116,12 +142,14 @@ impl StorageBackend for Backend {
 
     /// redb syncs after growth, before its header names the new length.
     fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.check()?;
         self.0.disk.set_len(len)?;
         self.0.length.store(len, Ordering::Release);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.0.check()?;
         self.0.disk.sync()
     }
 

@@ -7,11 +7,13 @@ use crate::engine::{Engine, lock};
 use crate::error::OpenError;
 use crate::files::Files;
 use crate::install::Staging;
+use crate::limits::{GRACE, GRACE_LOOK};
 use crate::log_file::length_of;
 use crate::one_disk::{MARKER_AT, split};
 use crate::options::{Identity, Options};
+use crate::pair::remember_stop;
 use crate::record::RECORD_OVERHEAD_MAX;
-use crate::recover::Recovered;
+use crate::recover::{Recovered, open_error};
 use crate::snapshot::{NoSnapshot, Snapshot};
 use crate::state::WorkerState;
 use crate::storage::WorkerStorage;
@@ -23,6 +25,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 /// The open files of a node.
 #[derive(Debug)]
@@ -180,10 +183,10 @@ impl Store {
         self.engine.has_threads.store(true, Ordering::Relaxed);
         let threads = [
             self.spawn("log", Engine::commit_until_stopped),
-            self.spawn("checkpoint", Engine::checkpoint_until_stopped),
             self.spawn("fetch", Engine::fetch_until_stopped),
             self.spawn("fill", Engine::fill_until_stopped),
             self.spawn("scrub", Engine::scrub_until_stopped),
+            self.spawn("checkpoint", Engine::checkpoint_until_stopped), // the last to be waited for
         ];
         lock(&self.threads).extend(threads);
         *lock(&self.guard) = Some(self.spawn("guard", Engine::guard_until_closed));
@@ -342,9 +345,19 @@ impl Store {
     /// A thread that panicked has told why already.
     fn stop_threads(&self) {
         self.engine.stop();
-        for thread in lock(&self.threads).drain(..) {
-            let _ = thread.join();
+        let mut threads = std::mem::take(&mut *lock(&self.threads));
+        let Some(checkpointer) = threads.pop() else { return };
+        let until = Instant::now() + GRACE;
+        threads.into_iter().for_each(|thread| drop(thread.join()));
+        // Nobody else uses redb now, and would take that for a disk that fails.
+        while self.engine.is_hurried.load(Ordering::Relaxed) && !checkpointer.is_finished() {
+            if Instant::now() >= until {
+                self.engine.state.cut_off();
+                break;
+            }
+            std::thread::sleep(GRACE_LOOK); // pace: a thread cannot be joined with a deadline
         }
+        let _ = checkpointer.join();
     }
 }
 
@@ -374,7 +387,11 @@ impl Engine {
             .write()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        match database.map_or(Ok(()), Database::close) {
+        let closed = match database.map_or(Ok(()), Database::close) {
+            Err(error) if !self.state.is_cut_off() => Err(open_error(error)),
+            _ => remember_stop(&self.state, self.last_record() + 1, &self.options),
+        };
+        match closed {
             Ok(()) => {}
             // redb commits when it closes. Without that the files are as after a crash.
             Err(_) if self.disk_space() == Space::Gone => return,

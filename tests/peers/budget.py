@@ -39,14 +39,14 @@ def datagrams():
 
 
 class Cluster:
-    def __init__(self, binary, directory, ranges, port=7600):
+    def __init__(self, binary, directory, ranges, port=7600, nodes=3):
         self.binary, self.directory, self.nodes, self.port = binary, directory, [], port
         self.run("cert", "ca", "--dir", directory)
         self.run("cert", "client", "--dir", directory)
-        members = ",".join(f"{i + 1}=127.0.0.1:{self.port + 10 * i}" for i in range(3))
-        for i in range(3):
+        members = ",".join(f"{i + 1}=127.0.0.1:{self.port + 10 * i}" for i in range(nodes))
+        for i in range(nodes):
             self.start("--ranges", ranges, "--initial-cluster", members)
-        for i in range(3):
+        for i in range(nodes):
             self.wait_ready(i)
 
     def start(self, *options):

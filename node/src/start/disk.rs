@@ -21,11 +21,11 @@ pub(crate) fn files(data_dir: &Path, log_dir: Option<&Path>) -> Files {
 /// Opens the store, or makes it.
 pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
     let (directory, log_dir) = (&plan.options.data_dir, plan.options.storage.log_dir.as_deref());
-    for directory in std::iter::once(&**directory).chain(log_dir) {
-        make_data_dir(directory).map_err(|error| {
-            let message = format!("cannot create {}: {error}", directory.display());
-            refused(directory, message, &error)
-        })?;
+    let cannot =
+        |directory: &Path, error: &io::Error| format!("cannot create {}: {error}", directory.display());
+    make_data_dir(directory).map_err(|error| refused(directory, cannot(directory, &error), &error))?;
+    if let Some(log_dir) = log_dir {
+        make_data_dir(log_dir).map_err(|error| refused_log(log_dir, cannot(log_dir, &error), &error))?;
     }
     let identity = store_redb::Identity {
         cluster: store_redb::ClusterId(plan.credentials.cluster.0),
@@ -50,8 +50,8 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
     if let Some(file) = &unconverted {
         tracing::info!(node, file = %file.display(), "converting the node file to format 2; older versions cannot open it afterwards");
     }
-    let opened =
-        Store::open_files(&files, identity, options).map_err(|error| failure(&error, directory, log_dir))?;
+    let opened = Store::open_files(&files, identity, options)
+        .map_err(|error| failure(&error, &files, directory, log_dir))?;
     if unconverted.is_some() {
         let (state, log, took) = (files.state.display(), files.log.display(), begun.elapsed());
         tracing::info!(node, %state, %log, ?took, "converted the node file");
@@ -62,13 +62,14 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
             node,
             ring_bytes,
             asked,
-            "the log keeps its size until a later start: it holds too much for storage.ring_bytes, or the disk has no space for both"
+            "the log is not as long as storage.ring_bytes says: it must be half empty by that size, and the disk have space for both; \
+             restart the node after it has had a minute with few writes"
         );
     }
     Ok(opened)
 }
 
-fn failure(error: &OpenError, data_dir: &Path, log_dir: Option<&Path>) -> Failure {
+fn failure(error: &OpenError, files: &Files, data_dir: &Path, log_dir: Option<&Path>) -> Failure {
     let code = match error.code() {
         71 => Code::Corruption,
         72 => Code::Identity,
@@ -77,11 +78,23 @@ fn failure(error: &OpenError, data_dir: &Path, log_dir: Option<&Path>) -> Failur
         _ => Code::WriteFailed,
     };
     let OpenError::Io { action, source } = error else {
-        return Failure::new(code, error.to_string());
+        let (state, log) = (files.state.display(), files.log.display());
+        return Failure::new(code, error.to_string())
+            .hint(format!("this node's state file is {state}, its log {log}"));
     };
     let is_of_log = action.ends_with("log") || action.ends_with("log.new") || action.contains("the log");
-    let directory = log_dir.filter(|_| is_of_log).unwrap_or(data_dir);
-    refused(directory, error.to_string(), source)
+    match log_dir.filter(|_| is_of_log) {
+        None => refused(data_dir, error.to_string(), source),
+        Some(log_dir) => refused_log(log_dir, error.to_string(), source),
+    }
+}
+
+fn refused_log(directory: &Path, message: String, error: &io::Error) -> Failure {
+    let mut failure = refused(directory, message, error);
+    failure.hint = failure
+        .hint
+        .map(|hint| hint.replace("--data-dir", "--storage-log-dir"));
+    failure
 }
 
 /// What the system refused in the data directory, and what to do about it. Only what a disk does wrong is called so.

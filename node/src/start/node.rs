@@ -78,6 +78,8 @@ pub(crate) struct Plan {
 
 /// How long a stop waits for requests in flight, for leaders elsewhere, and for connections to end.
 const DRAIN: Duration = Duration::from_secs(3);
+/// It waits no longer than this while nothing ends: writes may wait for a checkpoint that takes many seconds.
+const STUCK: Duration = Duration::from_secs(1);
 /// How often a wait looks again.
 const LOOK: Duration = Duration::from_millis(5);
 /// Share of groups that must know a leader for the node to be ready, in percent.
@@ -166,7 +168,7 @@ impl Node {
         let live = || live_peers(&self.transport);
         let fit = live().into_iter().filter(|node| self.told.may_lead(*node));
         hand_over(&self.view, &self.host, &live(), &fit.collect());
-        wait_until(|| self.view.led_here_with(&live()).is_empty());
+        wait_for_none(|| self.view.led_here_with(&live()).len());
     }
 
     /// No new clients: gateways close, and what is in flight gets a moment to end.
@@ -175,7 +177,7 @@ impl Node {
         self.told.fitness.set(Fault::Stopping, true); // or it is given leaders back
         // Nobody may be left to hear it.
         let _ = self.stop.send(true);
-        wait_until(|| self.requests.under_way() == 0);
+        wait_for_none(|| usize::try_from(self.requests.under_way()).unwrap_or(0));
     }
 
     /// Stops beside nodes that go on: they lead first.
@@ -805,11 +807,16 @@ impl Core {
     }
 }
 
-/// Looks again until it holds or the time of a drain is over.
-fn wait_until(holds: impl Fn() -> bool) {
+/// Looks again until none is left, they do not become fewer, or the time of a drain is over.
+fn wait_for_none(left: impl Fn() -> usize) {
     let started = Instant::now();
-    while !holds() && started.elapsed() < DRAIN {
+    let (mut least, mut since) = (left(), started);
+    while least > 0 && since.elapsed() < STUCK && started.elapsed() < DRAIN {
         std::thread::sleep(LOOK); // pace: between two looks
+        let now = left();
+        if now < least {
+            (least, since) = (now, Instant::now());
+        }
     }
 }
 

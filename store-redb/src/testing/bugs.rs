@@ -244,7 +244,7 @@ impl Sabotage {
         if self.bug == Some(Bug::HalvesCheckpoints) {
             let database = engine.database.read().expect("nobody panics here");
             let transaction = database.as_ref().expect("open").begin_write().expect("no fault");
-            write_data(&transaction, &frozen, &mut Chores::default(), &|| true).expect("no fault");
+            write_data(&transaction, &frozen, &mut Chores::default(), &engine.state).expect("no fault");
             // The power may be cut: what follows will find that.
             let _ = transaction.commit();
         }

@@ -4,13 +4,13 @@ use super::format::{fixture, unpack};
 use super::node::{Node, put, replica};
 use super::world::{IDENTITY, options};
 use crate::limits::{BRIEF_ROWS, RING_AT};
-use crate::{Closed, Disk, Files, Identity, Offline, OpenError, Options, Store, system_entropy};
+use crate::{Closed, Disk, Files, Identity, Offline, OpenError, Options, SimDisk, Store, system_entropy};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, RaftStorage};
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 const GROUP: GroupId = GroupId(2);
 
@@ -198,6 +198,33 @@ fn an_old_file_beside_a_new_one_is_refused() {
 }
 
 #[test]
+fn a_log_from_before_a_clean_stop_is_refused_though_no_checkpoint_came_between() {
+    let (directory, node) = founded();
+    let (log, copy) = (directory.path().join("log"), directory.path().join("copy"));
+    fs::copy(&log, &copy).unwrap();
+    assert_eq!(
+        holding(node, BRIEF_ROWS + 1).into_store().close_soon(),
+        Closed::WithLog
+    );
+    fs::rename(copy, log).unwrap();
+    assert!(refusal(directory.path()).contains("when the node stopped"));
+}
+
+#[test]
+fn a_log_that_is_a_link_stays_one() {
+    let (directory, node) = founded();
+    drop(node);
+    let elsewhere = tempfile::tempdir().unwrap();
+    let (link, log) = (directory.path().join("log"), elsewhere.path().join("log"));
+    fs::rename(&link, elsewhere.path().join("unmounted")).unwrap();
+    std::os::unix::fs::symlink(&log, &link).unwrap();
+    assert!(refusal(directory.path()).contains("is a link to a file that is missing"));
+    fs::rename(elsewhere.path().join("unmounted"), &log).unwrap();
+    open(directory.path(), sizes().with_ring(1 << 20)).unwrap();
+    assert!(link.is_symlink() && fs::metadata(log).unwrap().len() == RING_AT + (1 << 20));
+}
+
+#[test]
 fn the_log_may_lie_elsewhere() {
     let (directory, mut node) = founded();
     write(&mut node, 0..3);
@@ -304,39 +331,57 @@ fn a_node_file_of_format_1_becomes_the_state_file_where_it_lies() {
     }
 }
 
+/// A node with so many rows in memory that are in no entry: a start finds them only if a checkpoint was written.
+fn holding(mut node: Node, rows: u64) -> Node {
+    for row in 0..rows {
+        node.state
+            .put(GROUP, &row.to_be_bytes(), Bytes::from_static(b"in no entry"));
+    }
+    write(&mut node, 0..3);
+    node
+}
+
 #[test]
-fn a_stop_in_a_hurry_writes_no_long_checkpoint_and_gives_up_one_that_runs() {
-    for (rows, is_running, expected) in [
-        (10, false, Closed::Plain),
-        (10, true, Closed::Plain),
-        (BRIEF_ROWS + 1, false, Closed::WithLog),
-        (BRIEF_ROWS + 1, true, Closed::WithLog),
-    ] {
-        let (directory, mut node) = founded();
-        for row in 0..rows {
-            node.state
-                .put(GROUP, &row.to_be_bytes(), Bytes::from_static(b"in no entry"));
-        }
-        write(&mut node, 0..3);
-        if is_running {
-            node.freeze();
-            node.store.engine().is_hurried.store(true, Ordering::Relaxed);
-            assert_eq!(node.store.checkpoint_once(), expected == Closed::Plain);
-        }
-        assert_eq!(node.into_store().close_soon(), expected);
+fn a_stop_in_a_hurry_begins_no_long_checkpoint() {
+    for (rows, expected, written) in [(10, Closed::Plain, 10), (BRIEF_ROWS + 1, Closed::WithLog, 0)] {
+        let (directory, node) = founded();
+        assert_eq!(holding(node, rows).into_store().close_soon(), expected);
         let files = Files::in_directory(directory.path());
         drop(redb::ReadOnlyDatabase::open(&files.state).expect("it needs no repair"));
-        let offline = Offline::open_files(&files).unwrap();
-        assert!(offline.was_closed() && offline.check().unwrap().1.is_empty());
-        drop(offline);
-        let written = if expected == Closed::Plain {
-            rows as usize
-        } else {
-            0
-        };
         assert_eq!(
             open(directory.path(), sizes()).unwrap().group(GROUP).len(),
             3 + written
+        );
+    }
+}
+
+#[test]
+fn a_stop_in_a_hurry_gives_a_checkpoint_up_at_any_call() {
+    for call in 0.. {
+        let disk = Arc::new(SimDisk::new());
+        let mut node = Node::open(&disk);
+        node.found(GROUP, replica(GROUP));
+        node.commit();
+        let mut node = holding(node, 1000);
+        node.freeze();
+        let (state, at) = (Arc::clone(&node.store.engine().state), disk.operations() + call);
+        disk.watch(move |moment| {
+            if moment.number == at {
+                state.cut_off();
+            }
+        });
+        let is_written = node.store.checkpoint_once();
+        disk.unwatch();
+        if is_written {
+            return assert!(call > 10, "{call}");
+        }
+        assert_eq!(node.into_store().close_soon(), Closed::WithLog);
+        let disk = Arc::new(disk.crash(call));
+        let offline = Offline::open_on(Arc::clone(&disk) as _).unwrap();
+        assert!(offline.was_closed() && offline.check().unwrap().1.is_empty());
+        assert!(
+            [3, 1003].contains(&Node::open(&disk).group(GROUP).len()),
+            "call {call}"
         );
     }
 }

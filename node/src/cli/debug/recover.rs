@@ -194,6 +194,11 @@ fn apply(arguments: &ApplyArguments, output: Format) -> Result<(), Failure> {
         return Err(Failure::new(Code::NotFound, message).hint("name the node's data directory"));
     }
     let files = log.files(data_dir);
+    if let Some(file) = files.unconverted() {
+        let message = format!("{} is of an older version", file.display());
+        return Err(Failure::new(Code::Conflict, message)
+            .hint("start the node once with this version, which converts it, and stop it"));
+    }
     let mut offline = open(&files)?;
     if *yes {
         drop(offline);
