@@ -168,7 +168,7 @@ impl<'a> Split<'a> {
 
 impl Part<'_> {
     fn bear(&self, parent: &RangeDescriptor, membership: &Membership, end: Option<Bytes>) -> NewRange {
-        let ids = (self.group + 1..).map(ReplicaId);
+        let ids = (1..).map(|number| ReplicaId(self.group + number));
         let heirs: BTreeMap<ReplicaId, ReplicaId> = parent.replicas.keys().copied().zip(ids).collect();
         let of = |replicas: &mut dyn Iterator<Item = &ReplicaId>| replicas.map(|id| heirs[id]).collect();
         let nodes: BTreeMap<ReplicaId, NodeId> = parent

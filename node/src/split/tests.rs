@@ -94,6 +94,13 @@ fn what_does_not_fit_is_refused() {
 }
 
 #[test]
+fn a_part_may_have_the_last_ids() {
+    let first = u64::MAX - range().replicas.len() as u64;
+    let (_, born) = split(&[("f", first)]).cut(&range(), &membership()).unwrap();
+    assert!(born[0].range.replicas.contains_key(&ReplicaId(u64::MAX)));
+}
+
+#[test]
 fn a_border_keeps_a_tag_together() {
     assert_eq!(border(b"{user}7"), b"{user}");
     assert_eq!(border(b"{user}"), b"{user}");
