@@ -217,7 +217,7 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// A read transaction on redb's part.
+    /// A read transaction on the state file.
     pub(crate) fn begin_read(&self) -> Result<ReadTransaction, Broken> {
         use redb::ReadableDatabase;
         let database = self

@@ -74,8 +74,11 @@ impl Snapshot {
             if readers.open.len() >= SNAPSHOTS_MAX {
                 return Err(NoSnapshot::TooMany);
             }
-            let found =
-                read_row(engine, group).unwrap_or_else(|broken| engine.broken("begin a snapshot", broken));
+            let found = match read_row(engine, group) {
+                Ok(found) => found,
+                Err(_) if engine.is_stopping() => return Err(NoSnapshot::NotYet),
+                Err(broken) => engine.broken("begin a snapshot", broken),
+            };
             found.inspect(|(reader, _)| readers.open.push(Arc::downgrade(reader)))
         };
         let Some((reader, row)) = reader.filter(|(_, row)| engine.is_usable(group, row)) else {
@@ -128,6 +131,8 @@ impl Snapshot {
         while let Some(piece) = self.rest.front().cloned() {
             let read = self.read_piece(&base, &piece, bytes_max, &mut bytes, &mut rows);
             match read {
+                // A stop closes redb, and does not wait for whoever sends snapshots.
+                Err(_) if self.engine.is_stopping() => return Err(Aborted),
                 Err(broken) => self.engine.broken("read a snapshot", broken),
                 Ok(true) => {
                     self.rest.pop_front();

@@ -86,7 +86,7 @@ impl WorkerState {
             .unwrap_or_else(|broken| self.engine.broken("read the state", broken))
     }
 
-    /// The beginning of a key's value: of a large one, redb's part of the file is asked for that much only.
+    /// The beginning of a key's value: of a large one, the state file of the file is asked for that much only.
     pub fn head(&self, group: GroupId, key: &[u8]) -> Option<Head> {
         let memory = self.engine.memory(self.worker);
         let slot = memory.places.get(&group)?.slot_of(key)?;
@@ -131,7 +131,7 @@ impl WorkerState {
         });
     }
 
-    /// The same with the beginnings of values: of large ones, redb's part of the file is asked for that much only.
+    /// The same with the beginnings of values: of large ones, the state file of the file is asked for that much only.
     pub fn scan_heads(&self, group: GroupId, start: &[u8], end: Option<&[u8]>, visit: &mut VisitHeads<'_>) {
         self.walk(group, (start, end), Base::head_of, visit);
     }
@@ -243,7 +243,7 @@ impl WorkerState {
     }
 
     /// The entry that is being applied changes the group's descriptor, and is neither a split nor a change of members. Only a
-    /// checkpoint's row brings the new one to the disk: until then a clean stop keeps the log, so that the entry is applied again.
+    /// checkpoint's row brings the new one to the disk: until then a clean stop writes no checkpoint, so that the entry is applied again.
     pub fn note_new_descriptor(&mut self, group: GroupId) {
         self.part_with(group, &[]);
     }

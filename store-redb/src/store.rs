@@ -39,7 +39,7 @@ pub struct Store {
 /// What opening found.
 #[derive(Debug)]
 pub struct Opened {
-    /// The open file; nothing is committed before [`Store::start`].
+    /// The open store; nothing is committed before [`Store::start`].
     pub store: Store,
     /// Every group of this node, in id order.
     pub groups: Vec<RestoredGroup>,
@@ -93,7 +93,7 @@ pub struct Stats {
     pub reusable_bytes: u64,
     /// Bytes of both that must be there for the state to grow.
     pub needed_bytes: u64,
-    /// Passes of the scrubber over the whole file.
+    /// Passes of the scrubber over both files.
     pub scrub_passes: u64,
     /// Bytes the scrubber read and verified.
     pub scrub_bytes: u64,
@@ -349,7 +349,7 @@ impl Store {
         let Some(checkpointer) = threads.pop() else { return };
         let until = Instant::now() + GRACE;
         threads.into_iter().for_each(|thread| drop(thread.join()));
-        // Nobody else uses redb now, and would take that for a disk that fails.
+        // The other threads would take a cut for a disk that fails.
         while self.engine.is_hurried.load(Ordering::Relaxed) && !checkpointer.is_finished() {
             if Instant::now() >= until {
                 self.engine.state.cut_off();
@@ -387,14 +387,18 @@ impl Engine {
             .write()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
+        // redb commits when it closes. Where that finds no space, the files are as after a crash.
+        let is_short = self.disk_space() != Space::Ample;
+        if is_short {
+            self.guard.end_watch();
+        }
         let closed = match database.map_or(Ok(()), Database::close) {
             Err(error) if !self.state.is_cut_off() => Err(open_error(error)),
             _ => remember_stop(&self.state, self.last_record() + 1, &self.options),
         };
         match closed {
             Ok(()) => {}
-            // redb commits when it closes. Without that the files are as after a crash.
-            Err(_) if self.disk_space() == Space::Gone => return,
+            Err(_) if is_short => return,
             Err(error) => self.write_failed("close the state file", &error),
         }
         if let Err(error) = self.log.update(|header| header.is_closed = true) {

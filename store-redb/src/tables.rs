@@ -1,4 +1,4 @@
-//! The tables in the state file of the file, and how their rows are sealed with checksums and cut into chunks.
+//! The tables in the state file, and how their rows are sealed with checksums and cut into chunks.
 //! Show this file to whoever asks what is stored.
 
 use crate::codec::{Malformed, Reader, pair_checksum, put_varint};

@@ -9,12 +9,12 @@ const MIB: u64 = 1 << 20;
 const BASE: u64 = 48 * MIB;
 const PER_WORKER: u64 = 48 * MIB;
 
-/// Bytes that a node takes under full load, to a fifth.
+/// Bytes that a node takes under full load.
 #[derive(Debug, PartialEq, Eq)]
 struct Need {
     /// When checkpoints fall behind, and the memtables hold four times their limit.
     running: u64,
-    /// A start reads what the log holds: two intervals between checkpoints, a quarter of the ring each.
+    /// A start reads what the log holds: as a rule two intervals between checkpoints, a quarter of the ring each.
     starting: u64,
 }
 

@@ -356,6 +356,17 @@ fn a_stop_in_a_hurry_begins_no_long_checkpoint() {
 }
 
 #[test]
+fn a_snapshot_that_is_read_while_the_store_stops_is_aborted() {
+    let (_directory, node) = founded();
+    let mut node = holding(node, 1000);
+    node.checkpoint();
+    let mut snapshot = node.store.snapshot(GROUP).unwrap();
+    node.store.engine().state.cut_off();
+    node.into_store().close_soon();
+    assert!(snapshot.next_rows(1 << 20).is_err());
+}
+
+#[test]
 fn a_stop_in_a_hurry_gives_a_checkpoint_up_at_any_call() {
     for call in 0.. {
         let disk = Arc::new(SimDisk::new());

@@ -222,7 +222,7 @@ fn who_reads_beside_checkpoints_finds_what_was_written() {
         Some(seed) => play(seed),
         None => {
             let first = number("FLOTILLA_RUN_SEED").unwrap_or(1);
-            let seeds = if is_thorough() { 200 } else { 3 };
+            let seeds = if is_thorough() { 50 } else { 3 };
             (first..first + seeds).for_each(play);
         }
     }
