@@ -346,6 +346,7 @@ impl Engine {
             }
             memory.freeze(cut);
         }
+        self.memtable_froze(self.active_size());
         let (frozen, tail) = (self.frozen(), lock(&self.ring).tail());
         let plan = {
             let mut index = lock(&self.index);

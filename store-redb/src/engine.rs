@@ -255,6 +255,11 @@ impl Engine {
         self.frozen.subtract(size);
     }
 
+    /// What active memtables hold.
+    pub(crate) fn active_size(&self) -> Size {
+        self.active.get()
+    }
+
     /// Bytes in active memtables.
     pub(crate) fn active_bytes(&self) -> u64 {
         self.active.get().bytes

@@ -377,6 +377,7 @@ impl<'a> Scan<'a> {
     /// One write is outstanding at a time: behind a torn record there is none with a larger number. If there is, or if
     /// a checkpoint reflects it, what looks torn was acknowledged once.
     fn check_torn_tail(&self) -> Result<(), OpenError> {
+        let mut follower = None;
         for start in [self.at.offset, 0] {
             let end = self.ring.ready().min(start + LOOKAHEAD_BYTES);
             let mut offset = start;
@@ -388,13 +389,15 @@ impl<'a> Scan<'a> {
                     if newer.commits > self.commits {
                         return Err(older_state(newer.sequence));
                     }
-                    return Err(OpenError::Corrupt(format!(
-                        "log record {} is unreadable, but record {} follows it",
-                        self.at.sequence, newer.sequence
-                    )));
+                    follower.get_or_insert(newer.sequence);
                 }
                 offset += BLOCK_BYTES;
             }
+        }
+        if let Some(follower) = follower {
+            let missing = self.at.sequence;
+            let what = format!("log record {missing} is unreadable, but record {follower} follows it");
+            return Err(OpenError::Corrupt(what));
         }
         if self.at.sequence < self.reflected {
             return Err(older_log(self.at.sequence, self.reflected));

@@ -144,7 +144,7 @@ impl Engine {
         now
     }
 
-    fn is_space_ample(&self) -> bool {
+    pub(crate) fn is_space_ample(&self) -> bool {
         self.space.state.load(Ordering::Relaxed) == Space::Ample as u8
     }
 

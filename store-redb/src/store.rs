@@ -388,7 +388,7 @@ impl Engine {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         // redb commits when it closes. Where that finds no space, the files are as after a crash.
-        let is_short = self.disk_space() != Space::Ample;
+        let is_short = !self.is_space_ample();
         if is_short {
             self.guard.end_watch();
         }
