@@ -101,11 +101,13 @@ impl Known {
         })
     }
 
-    /// Has a key of this range, or is about to. If it was frozen for this one, which is newer and has its keys, it was merged away and has
-    /// nothing any more. Its replica stays until that is known everywhere, which may need this one.
+    /// Has a key of this range, or is about to. A range keeps its first key for life. So if it is frozen and a newer one has that key, it
+    /// was merged away, into that one or into one that went the same way, and has nothing any more. Its replica stays until that is known
+    /// everywhere, which may need the newer one here.
     fn overlaps(&self, range: &RangeDescriptor) -> bool {
-        let is_for_it = self.frozen == Some(range.group);
-        let is_over = |held: &&RangeDescriptor| is_for_it && held.generation < range.generation;
+        let is_over = |held: &&RangeDescriptor| {
+            self.frozen.is_some() && held.generation < range.generation && range.start < held.start
+        };
         let held = self.range.iter().filter(|_| self.phase != Phase::Coming);
         let held = held.filter(|held| !is_over(held));
         held.chain(&self.claimed).any(|held| overlap(held, range))

@@ -88,11 +88,16 @@ fn a_frozen_range_is_in_nobodys_way_once_its_neighbour_has_its_keys() {
         !view.fits(&span(2, "", None)),
         "what was so before a split says nothing"
     );
-    let other = RangeDescriptor {
-        group: GroupId(4),
+    let child = RangeDescriptor {
+        generation: 2,
+        ..span(4, "t", None)
+    };
+    assert!(!view.fits(&child), "it may have gone on and split, and lag here");
+    let heir = RangeDescriptor {
+        group: GroupId(5),
         ..absorbed.clone()
     };
-    assert!(!view.fits(&other), "it may have gone on and split, and lag here");
+    assert!(view.fits(&heir), "its neighbour was merged away, too");
     assert!(view.claim(&absorbed));
 }
 
