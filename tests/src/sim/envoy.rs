@@ -138,10 +138,10 @@ impl Envoy {
     }
 
     /// Goes there, unless it is there; without a reason of its own only if `is_usual`.
-    fn go(&mut self, now: Nanos, is_usual: bool) {
+    fn go(&mut self, now: Nanos, is_usual: bool, follows: bool) {
         let has_joined = self.desk.has_joined.load(Ordering::Relaxed);
         if self.visit.is_none() && (is_usual || !has_joined || !self.desk.due.is_empty()) {
-            self.visit = Some((now, Box::pin(Arc::clone(&self.desk).visit())));
+            self.visit = Some((now, Box::pin(Arc::clone(&self.desk).visit(follows))));
             self.wake();
         }
     }
@@ -217,7 +217,7 @@ impl Envoy {
 
 impl Desk {
     /// What the product does every second and when something changed, in one.
-    async fn visit(self: Arc<Desk>) -> Result<(), Failed> {
+    async fn visit(self: Arc<Desk>, follows: bool) -> Result<(), Failed> {
         let (client, node) = (&self.client, self.node);
         if client.fleet(0).await?.version == 0 {
             client.bootstrap(&self.founding).await?;
@@ -242,7 +242,9 @@ impl Desk {
         client.replenish(node, &self.ids).await?;
         if let Some(news) = &self.news {
             news.fleet.send_replace(fleet);
-            self.follow(news).await?;
+        }
+        if follows || self.news.is_some() {
+            self.follow().await?;
         }
         if self.bug == Some(Bug::ReportsAreForgotten) {
             while self.due.take_one().is_some() {}
@@ -251,7 +253,7 @@ impl Desk {
     }
 
     /// Hears what is to move, and where ranges are that have moved.
-    async fn follow(&self, news: &News) -> Result<(), Failed> {
+    async fn follow(&self) -> Result<(), Failed> {
         let mut placement = self.client.placement().await?;
         if self.bug == Some(Bug::LeaderDropsOperations) {
             placement.running.retain(|operation| {
@@ -260,7 +262,9 @@ impl Desk {
             });
         }
         let version = placement.map_version;
-        news.placement.send_replace(Some(placement));
+        if let Some(news) = &self.news {
+            news.placement.send_replace(Some(placement));
+        }
         let is_old = self.map_version.load(Ordering::Relaxed) != version;
         self.client
             .read_map(|| is_old, |ranges| self.view.learn(ranges))
@@ -297,7 +301,8 @@ impl World {
         self.visit_later(node);
         let (now, merges) = (self.now, self.merges);
         let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
-        let is_usual = is_busy || merges && self.unmerged().is_some();
+        // The product reads a map that has changed now and then. Here that waits for the end, so that routes are as old as can be.
+        let follows = !is_busy && merges && self.unmerged().is_some();
         if self.is_placed {
             self.gossip(node);
         }
@@ -305,7 +310,7 @@ impl World {
         if let Some(router) = &mut node_now.router
             && node_now.paused_until <= now
         {
-            router.envoy.go(now, is_usual);
+            router.envoy.go(now, is_busy || follows, follows);
             if merges {
                 router.envoy.tend();
             }
