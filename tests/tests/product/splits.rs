@@ -183,11 +183,14 @@ fn ordinary_keys_are_soon_led_by_all_nodes_of_a_new_cluster() {
         }
         pipeline.query::<()>(&mut connection).expect("keys are written");
     };
-    write(&["session", "user", "order", "job"]);
+    let kinds = ["session", "user", "order", "job"];
+    write(&kinds);
+    // Where it is split depends on how many had come by then.
+    let some = kinds.map(|kind| [100, 300, 500, 700, 900].map(|key| format!("{kind}:{key}")));
     wait_until("each node leads some of them", || {
-        leaders(&cluster, "job:1 order:999 session:500 user:1").len() == 3
+        leaders(&cluster, &some.concat().join(" ")).len() == 3
     });
-    (0..5).for_each(|_| write(&["session", "user", "order", "job"]));
+    (0..5).for_each(|_| write(&kinds));
     let ranges = items(&cluster, "range ls").len();
     assert!(
         (19..=25).contains(&ranges),
