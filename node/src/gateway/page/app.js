@@ -1,0 +1,490 @@
+// The node's page: asks for three documents again and again, and shows them. Keys, labels and reasons are other people's
+// text, so nothing here makes markup of a string.
+
+const PAUSE = 2000 // ms between an answer and the next question
+const OLD = 8000 // ms without an answer after which nothing is trusted; a good one can take 2 s
+const ROW = 28 // px of a range's row, as in style.css
+const SLOTS = 90 // columns of the heat map
+const HOT = 20 // ranges that "Hot" lists at most
+const DAY = 86400
+const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', short: 'short', at_risk: 'at risk' } // worst first
+
+const $ = (id) => document.getElementById(id)
+const radio = (name, which = ':checked') => document.querySelector(`[name=${name}]${which}`)
+const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
+const clamp = (value, most) => Math.max(0, Math.min(most, value))
+
+let cluster = null, ranges = [], heat = null // as the node told them
+let answered = 0, failure = '' // when it last told all, and why it has not since
+let listed = [], order = { by: 'From', sign: 1 }, picked = null // ranges in the table; picked: a row of the heat map
+let cursor = null // in the heat map: { slot, row }
+
+// ---- Words for values
+
+const digits = (value) => value.toFixed(value < 9.95 && value % 1 ? 1 : 0)
+const whole = (value) => value.toLocaleString('en')
+const rate = (value) => (value < 0.05 ? '0' : value < 10 ? value.toFixed(1) : whole(Math.round(value)))
+const several = (count, what) => `${whole(count)} ${what}${count === 1 ? '' : 's'}`
+const percent = (part) => `${Math.round(part * 100)} %`
+const clock = (ms) => new Date(ms).toLocaleTimeString('en-GB')
+const latency = (seconds) => (Math.abs(seconds) < 1 ? `${digits(seconds * 1000)} ms` : `${digits(seconds)} s`)
+const keysOf = (span) => `${span.start || '(start)'} to ${span.end ?? '(end)'}`
+
+function size(bytes) {
+  const power = clamp(Math.floor(Math.log2(bytes * 1.024) / 10), 4)
+  return `${digits(power ? bytes / 1024 ** power : Math.round(bytes))} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`
+}
+
+function duration(seconds) {
+  const [unit, name] = [[DAY, 'd'], [3600, 'h'], [60, 'min']].find(([unit]) => seconds >= 2 * unit) ?? [1, 's']
+  return `${whole(Math.max(0, Math.floor(seconds / unit)))} ${name}`
+}
+
+// A key in the escaped form as a string of one character a byte: such strings compare as the node compares keys.
+function bytesOf(key) {
+  const utf8 = Array.from(new TextEncoder().encode(key), (byte) => String.fromCharCode(byte)).join('')
+  return utf8.replace(/\\(x[0-9a-fA-F]{2}|[nrt\\])?/g, (_, code) => {
+    if (!code) throw new RangeError('A backslash begins \\xNN, \\n, \\r, \\t or \\\\')
+    return { n: '\n', r: '\r', t: '\t', '\\': '\\' }[code] ?? String.fromCharCode(parseInt(code.slice(1), 16))
+  })
+}
+
+// ---- Elements change in place, and only where they differ: focus and selection outlive an update
+
+function write(element, text) {
+  if (element.textContent !== String(text)) element.textContent = text
+}
+
+function child(parent, at, tag) {
+  return parent.children[at] ?? parent.appendChild(document.createElement(tag))
+}
+
+// Gives `parent` one `tag` for each item, the same one for the same key.
+function sync(parent, tag, items, keyOf, fill) {
+  const { anchorNode } = getSelection()
+  const old = new Map([...parent.children].map((element) => [element.key, element]))
+  const wanted = items.map((item, at) => {
+    const key = keyOf(item, at)
+    const element = old.get(key) ?? Object.assign(document.createElement(tag), { key })
+    old.delete(key)
+    fill(element, item, at)
+    return element
+  })
+  old.forEach((element) => element.remove())
+  // To move an element ends a selection in it: the others go around that one.
+  const held = wanted.find((element) => element.contains(anchorNode))
+  let next = parent.firstChild
+  for (const element of wanted) {
+    if (element === next || element === held) next = element.nextSibling
+    else parent.insertBefore(element, next)
+  }
+}
+const place = (_, at) => at
+
+// A column is { name, kind, cell }, and `cell` gives [text, tone, a second line].
+function fillRow(row, columns, item) {
+  columns.forEach((column, at) => {
+    const [text, tone = '', more = ''] = column.cell(item)
+    const cell = child(row, at, 'td')
+    cell.className = `${column.kind ?? ''} ${tone}`
+    write(child(cell, 0, 'span'), text ?? '–')
+    write(child(cell, 1, 'small'), more)
+    if (column.hint) cell.title = column.hint(item)
+  })
+}
+
+function head(table, columns) {
+  sync($(table).tHead.rows[0], 'th', columns, place, (cell, column) => {
+    cell.className = column.kind ?? ''
+    write(column.sort ? child(cell, 0, 'button') : cell, column.name)
+    if (column.sort) cell.onclick = () => sortBy(column)
+  })
+}
+
+// ---- What is wrong
+
+function showHealth() {
+  const silence = Date.now() - answered
+  const stale = failure || (answered && silence > OLD)
+  if (!stale && !answered) return
+  const problems = cluster?.problems ?? []
+  const verdict = stale ? `No news from ${cluster ? `node ${cluster.node}` : 'the node'}`
+    : problems.length ? several(problems.length, 'problem') : 'All is well'
+  const why = [failure || 'It has not answered yet.', ...(answered ? [`All below is as of ${clock(answered)}.`] : [])]
+  document.body.dataset.state = stale ? 'stale' : problems.length ? 'wrong' : 'well'
+  document.title = `${verdict} · Flotilla`
+  write($('verdict'), verdict)
+  write($('pulse'), !stale ? `live, ${clock(answered)}` : answered ? `stale for ${duration(silence / 1000)}` : 'no data')
+  sync($('problems'), 'li', [...new Set(stale ? [why.join(' '), ...problems] : problems)], String, write)
+}
+
+function showCounts() {
+  const { nodes, ranges: counted } = cluster
+  const live = nodes.filter((node) => node.live).length
+  const trouble = (name, count, tone) => [name, whole(count), count ? tone : 'dim']
+  const counts = [
+    ['Nodes live', `${live} of ${nodes.length}`, live < nodes.length ? 'bad' : ''],
+    ['Ranges', whole(counted.total)],
+    trouble('No majority', counted.noMajority, 'bad'),
+    trouble('No leader', counted.noLeader, 'bad'),
+    trouble('Short', counted.short, 'warn'),
+    trouble('At risk', counted.atRisk, 'warn'),
+    ['Reads/s', rate(sum(ranges, (range) => range.reads))],
+    ['Writes/s', rate(sum(ranges, (range) => range.writes))],
+  ]
+  write($('who'), `cluster ${cluster.clusterId.slice(0, 8)}, as node ${cluster.node} sees it`)
+  sync($('counts'), 'div', counts, place, (tile, [name, text, tone = '']) => {
+    write(child(tile, 0, 'dt'), name)
+    write(child(tile, 1, 'dd'), text)
+    tile.className = tone
+  })
+}
+
+// ---- Nodes
+
+// A column in which more is worse. Below `floor` differences mean nothing; `warn` and `bad` are limits.
+// `ofOthers`: other nodes tell the value, so a silent node has one, too.
+function measure(name, of, words, { floor = Infinity, warn = Infinity, bad = Infinity, more, ofOthers } = {}) {
+  const valueOf = (node) => (ofOthers ? of(node) : node.stats && of(node.stats))
+  const cell = (node) => {
+    const value = valueOf(node)
+    if (!Number.isFinite(value)) return [null, 'dim']
+    const others = cluster.nodes.filter((other) => other !== node).map(valueOf).filter(Number.isFinite).sort((a, b) => a - b)
+    const worst = value > others.at(-1) && words(value) !== words(others.at(-1))
+    const far = value > floor && value > 2 * others[others.length >> 1]
+    const tone = value >= bad ? 'bad' : value >= warn || far ? 'warn' : ''
+    return [words(value), `${tone} ${worst ? 'worst' : ''}`, more?.(node.stats)]
+  }
+  return { name, kind: 'number', cell }
+}
+
+function stateOf({ live, stats, member }) {
+  if (!live) return ['unreachable', 'bad', member === 'joined' ? '' : member ?? '']
+  if (!stats) return ['no answer', 'warn']
+  const up = `up ${duration(stats.uptimeSeconds)}`
+  if (stats.failedChecks.length) return ['not ready', 'bad', up]
+  if (stats.unfit) return ['unfit', 'warn', up]
+  return member && member !== 'joined' ? [member, 'warn', up] : ['live', 'good', up]
+}
+
+function notesOf({ stats }) {
+  if (!stats) return ['']
+  const refused = Object.entries(stats.refused).map(([why, count]) => `${whole(count)} refused: ${why}`)
+  const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} barred`, ...refused,
+    stats.rangesNeedingIt && `must not stop: needed by ${several(stats.rangesNeedingIt, 'group')}`]
+  return [notes.filter(Boolean).join('; '), 'warn', `${stats.version} ${stats.commit}`.replace(' unknown', '')]
+}
+
+const labelsOf = (node) => Object.entries(node.labels).map((label) => label.join('='))
+const lagOf = (node) => Math.max(...cluster.nodes.map((leader) => leader.stats?.behind[node.id] ?? 0))
+const endOf = (stats) => Math.min(stats.certificateEnds || Infinity, stats.caEnds || Infinity)
+const NODES = [
+  { name: 'Node', cell: (node) => [`${node.id} · ${node.address}`, '', labelsOf(node).join(' ')] },
+  { name: 'State', cell: stateOf },
+  { name: 'Replicas', kind: 'number', cell: (node) => [whole(node.replicas), '', `leads ${whole(node.leads)}`] },
+  measure('Requests/s', (stats) => stats.requestsPerSecond, rate),
+  measure('Read p99', (stats) => stats.readP99Seconds, latency, { floor: 0.02, bad: 1 }),
+  measure('Write p99', (stats) => stats.writeP99Seconds, latency, { floor: 0.05, bad: 1 }),
+  measure('Log p99', (stats) => stats.logWriteP99Seconds, latency, { floor: 0.02, warn: 0.1, bad: 1 }),
+  measure('Cores', (stats) => stats.cpuCores, (cores) => cores.toFixed(2), { floor: 0.5 }),
+  measure('Memory', (stats) => stats.memoryBytes / stats.memoryLimitBytes, percent, { warn: 0.8, bad: 0.9, more: (stats) => size(stats.memoryBytes) }),
+  measure('Disk', (stats) => 1 - stats.diskFreeBytes / stats.diskBytes, percent, { warn: 0.85, bad: 0.95, more: (stats) => `${size(stats.diskFreeBytes)} free` }),
+  measure('Log', (stats) => stats.logUsedBytes / stats.logBytes, percent, { warn: 0.75, bad: 0.9, more: (stats) => size(stats.logUsedBytes) }),
+  measure('Behind', lagOf, whole, { floor: 1000, ofOthers: true }),
+  measure('Clock off', (stats) => Math.abs(stats.clockAheadSeconds), latency, { warn: 0.25 }),
+  measure('Cert. ends', (stats) => (cluster.now - endOf(stats)) / 1000, (past) => (past > 0 ? 'ended' : duration(-past)), { warn: -30 * DAY, bad: -7 * DAY }),
+  { name: 'Notes, version', kind: 'words', cell: notesOf },
+]
+
+function showNodes() {
+  sync($('nodes').tBodies[0], 'tr', cluster.nodes, (node) => node.id, (row, node) => fillRow(row, NODES, node))
+  const choices = [['', 'Any node'], ...cluster.nodes.map(({ id }) => [`on ${id}`, `On node ${id}`]),
+    ...cluster.nodes.map(({ id }) => [`led ${id}`, `Led by node ${id}`])]
+  sync($('node'), 'option', choices, ([value]) => value, (option, [value, text]) => {
+    option.value = value
+    write(option, text)
+  })
+}
+
+// ---- Ranges
+
+const troublesOf = (range) => Object.keys(TROUBLES).filter((name) => range.troubles.includes(name))
+const gravity = (range) => sum(range.troubles, (name) => 8 >> Object.keys(TROUBLES).indexOf(name))
+const load = (range) => range.reads + range.writes
+const amount = (name, field, words) => ({
+  name, kind: 'number', sign: -1, sort: (range) => range[field] ?? -1,
+  cell: ({ [field]: value }) => [value === null ? null : words(value), value >= 0.05 ? '' : 'dim'],
+})
+const RANGES = [
+  { name: 'Range', kind: 'number', sort: (range) => range.id, cell: (range) => [range.id] },
+  { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: ({ start }) => (start ? [start] : ['(start)', 'dim']) },
+  { name: 'Up to', kind: 'key', hint: keysOf, cell: ({ end }) => (end === null ? ['(end)', 'dim'] : [end]) },
+  { name: 'Leader', kind: 'number', sort: (range) => range.leader ?? -1, cell: (range) => [range.leader] },
+  { name: 'On nodes', hint: (range) => range.homes.join(' '), cell: (range) => [range.homes.join(' ')] },
+  amount('Size', 'bytes', size),
+  amount('Reads/s', 'reads', rate),
+  amount('Writes/s', 'writes', rate),
+  amount('Written/s', 'written', size),
+  { name: 'State', sign: -1, sort: gravity, hint: (range) => troublesOf(range).map((name) => TROUBLES[name]).join(', '),
+    cell: (range) => [TROUBLES[troublesOf(range)[0]] ?? 'ok', gravity(range) > 3 ? 'bad' : gravity(range) ? 'warn' : 'dim'] },
+]
+
+// The place of the range that holds a key.
+function locate(key) {
+  const bytes = bytesOf(key)
+  let [low, high] = [0, ranges.length]
+  while (high - low > 1) {
+    const middle = (low + high) >> 1
+    if (bytesOf(ranges[middle].start) <= bytes) low = middle
+    else high = middle
+  }
+  return low
+}
+
+// "10" may be a key as well as an id: both are found.
+function search(text) {
+  try {
+    const holder = ranges[locate(text)], named = ranges.find((range) => String(range.id) === text)
+    const found = ranges.filter((range) => range === holder || range === named)
+    return [found, `${named ? `Range ${text} has this id. ` : ''}Range ${holder.id} holds this key.`]
+  } catch (error) {
+    return [[], error.message]
+  }
+}
+
+function filter() {
+  const only = radio('only').value, [how, node] = $('node').value.split(' ')
+  let found = ranges.slice()
+  if (picked) {
+    const last = picked.end === null ? null : ranges[locate(picked.end)]
+    found = ranges.slice(locate(picked.start), last ? last.at + (last.start !== picked.end) : undefined)
+  }
+  if (how) found = found.filter((range) => (how === 'on' ? range.homes.includes(+node) : range.leader === +node))
+  if (only === 'troubled') found = found.filter(gravity)
+  if (only === 'hot') found = found.filter((range) => load(range) >= 0.05).sort((a, b) => load(b) - load(a)).slice(0, HOT)
+  const part = found.length < ranges.length ? `${whole(found.length)} of ` : ''
+  return [found, `${part}${several(ranges.length, 'range')}${picked ? `, keys ${keysOf(picked)}` : ''}`]
+}
+
+function listRanges() {
+  const text = $('search').value, column = RANGES.find(({ name }) => name === order.by)
+  const [found, words] = text && ranges.length ? search(text) : filter()
+  listed = column ? found.sort((a, b) => order.sign * (column.sort(a) - column.sort(b))) : found
+  write($('found'), words)
+  $('reset').hidden = !(text || picked || $('node').value || radio('only').value !== 'all')
+  $('sheet').style.height = `${(listed.length + 1) * ROW}px`
+  $('ranges').ariaRowCount = listed.length + 1
+  RANGES.forEach((each, at) => {
+    $('ranges').tHead.rows[0].cells[at].ariaSort = each !== column ? null : order.sign > 0 ? 'ascending' : 'descending'
+  })
+  showRanges()
+}
+
+// Only the rows in sight and a few more exist; empty space stands for the rest.
+function showRanges() {
+  const first = clamp(Math.floor($('list').scrollTop / ROW) - 15, Math.max(0, listed.length - 45))
+  const rows = listed.slice(first, first + 45)
+  $('ranges').style.setProperty('--above', `${first * ROW}px`)
+  sync($('ranges').tBodies[0], 'tr', rows, (range) => range.id, (row, range, at) => {
+    row.ariaRowIndex = first + at + 2
+    fillRow(row, RANGES, range)
+  })
+}
+
+// A split further up must not push away the rows that somebody reads.
+function renewRanges() {
+  const top = $('list').scrollTop, before = Math.floor(top / ROW), id = listed[before]?.id
+  listRanges()
+  const after = listed.findIndex((range) => range.id === id)
+  if (top && order.by === 'From' && after >= 0 && after !== before) $('list').scrollTop = top + (after - before) * ROW
+}
+
+function relist() {
+  $('list').scrollTop = 0
+  listRanges()
+}
+
+function sortBy(column) {
+  order = { by: column.name, sign: order.by === column.name ? -order.sign : column.sign ?? 1 }
+  relist()
+}
+
+function refilter() {
+  $('search').value = ''
+  if (radio('only').value === 'hot') order = {} // the hottest first
+  else if (!order.by) order = { by: 'From', sign: 1 }
+  relist()
+}
+
+function pick(row) {
+  picked = row
+  $('node').value = ''
+  radio('only', '[value=all]').checked = true
+  refilter()
+  $('list').focus({ preventScroll: true })
+  $('list').parentNode.scrollIntoView({ block: 'nearest' })
+}
+
+// ---- The heat map: a pixel for each cell, which the browser stretches
+
+const UNITS = { writes: (value) => `${rate(value)} writes/s`, reads: (value) => `${rate(value)} reads/s`, written: (value) => `${size(value)}/s written` }
+const slotOf = (at) => SLOTS - 1 - Math.round((heat.columns.at(-1).at - at) / heat.columnSeconds / 1000)
+const share = (part, all) => `${(100 * part) / all}%`
+
+// Paints the legend; its pixels are the colours of the map.
+function palette() {
+  const pen = $('scale').getContext('2d', { willReadFrequently: true }), blend = pen.createLinearGradient(0.5, 0, 63.5, 0)
+  const stops = getComputedStyle(document.body).getPropertyValue('--heat').trim().split(' ')
+  stops.forEach((colour, at) => blend.addColorStop(at / (stops.length - 1), colour))
+  pen.fillStyle = blend
+  pen.fillRect(0, 0, 64, 1)
+  return new Uint32Array(pen.getImageData(0, 0, 64, 1).data.buffer)
+}
+
+function showHeat() {
+  if (!heat) return
+  const what = radio('what').value, { rows } = heat, colours = palette()
+  const columns = heat.columns.filter((column) => slotOf(column.at) >= 0)
+  const totals = rows.map((_, row) => sum(columns, (column) => column[what][row]))
+  const most = Math.max(0, ...columns.map((column) => Math.max(...column[what])))
+  const image = new ImageData(SLOTS, rows.length || 1), pixels = new Uint32Array(image.data.buffer)
+  for (const column of columns) {
+    const slot = slotOf(column.at)
+    // By the root, or one hot range would make all others look idle.
+    column[what].forEach((value, row) => { pixels[row * SLOTS + slot] = colours[Math.ceil(63 * Math.sqrt(value / most || 0))] })
+  }
+  Object.assign($('heat'), { width: SLOTS, height: image.height }).getContext('2d').putImageData(image, 0, 0)
+  write($('most'), UNITS[what](most))
+  write($('hottest'), most ? `Most in ${keysOf(rows[totals.indexOf(Math.max(...totals))])}` : 'None in this time')
+  showAxes()
+  showTip()
+}
+
+function showAxes() {
+  const { rows, columns, columnSeconds } = heat, every = Math.ceil(rows.length / 22)
+  const named = rows.map((row, at) => [row.start || '(start)', at]).filter(([, at]) => at % every === 0 && at + every <= rows.length)
+  sync($('keys'), 'span', named, place, (label, [text, at]) => {
+    Object.assign(label, { className: 'key', title: text }).style.top = share(at, rows.length)
+    write(label, text)
+  })
+  const width = columnSeconds * 1000, step = width * ($('plot').clientWidth < 360 ? 30 : columnSeconds > 60 ? 15 : 18)
+  const begin = columns.at(-1)?.at - (SLOTS - 1) * width, ticks = []
+  for (let at = Math.ceil(begin / step) * step; at < begin + (SLOTS - 10) * width; at += step) ticks.push(at)
+  sync($('times'), 'span', ticks, place, (label, at) => {
+    label.style.left = share(at - begin, SLOTS * width)
+    write(label, clock(at).slice(0, 5))
+  })
+}
+
+function showTip() {
+  const row = cursor && heat.rows[cursor.row]
+  $('tip').hidden = $('cursor').hidden = !row
+  if (!row) return
+  const column = heat.columns.find(({ at }) => slotOf(at) === cursor.slot), count = heat.rows.length
+  const values = column ? [clock(column.at), ...Object.entries(UNITS).map(([what, words]) => words(column[what][cursor.row]))] : ['Nothing is known of this time']
+  write($('tip'), [row.ranges > 1 ? `${row.ranges} ranges, from range ${row.first}` : `Range ${row.first}`, keysOf(row), ...values].join('\n'))
+  Object.assign($('cursor').style, { left: share(cursor.slot, SLOTS), top: share(cursor.row, count), width: share(1, SLOTS), height: share(1, count) })
+  // On the side of the cell where there is more room.
+  const sides = (at, all) => (at < all / 2 ? [share(at + 1, all), 'auto'] : ['auto', share(all - at, all)])
+  const [[left, right], [top, bottom]] = [sides(cursor.slot, SLOTS), sides(cursor.row, count)]
+  Object.assign($('tip').style, { left, right, top, bottom })
+}
+
+function point(slot, row) {
+  cursor = heat && slot !== null ? { slot: clamp(slot, SLOTS - 1), row: clamp(row, heat.rows.length - 1) } : null
+  showTip()
+}
+
+function pointAt({ clientX, clientY }) {
+  const box = $('plot').getBoundingClientRect()
+  point(Math.floor((SLOTS * (clientX - box.x)) / box.width), Math.floor((heat?.rows.length * (clientY - box.y)) / box.height))
+}
+
+function steer(event) {
+  const step = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1], PageUp: [0, -10], PageDown: [0, 10] }[event.key]
+  if (step) point((cursor?.slot ?? SLOTS) + step[0], (cursor?.row ?? 0) + step[1])
+  else if (event.key === 'Enter' && cursor) pick(heat.rows[cursor.row])
+  else if (event.key === 'Escape') point(null)
+  else return
+  event.preventDefault()
+}
+
+// ---- What is under way
+
+const TONES = { running: 'worst', failed: 'bad', cancelled: 'dim', done: 'dim' }
+const OPERATIONS = [
+  { name: 'Id', kind: 'number', cell: (operation) => [operation.id] },
+  { name: 'What', cell: (operation) => [operation.kind] },
+  { name: 'Range', kind: 'number', cell: (operation) => [operation.range] },
+  { name: 'Node', kind: 'number', cell: (operation) => [operation.node || null] },
+  { name: 'Begun', kind: 'number', cell: ({ begun }) => [`${duration((cluster.now - begun) / 1000)} ago`] },
+  { name: 'Took', kind: 'number', cell: ({ state, begun, changed }) => [duration(((state === 'running' ? cluster.now : changed) - begun) / 1000)] },
+  { name: 'State', kind: 'words', cell: ({ state, step }) => [state, TONES[state], step === state ? '' : step] },
+  { name: 'Why', kind: 'words', cell: ({ reason, inputs }) => [reason, '', inputs] },
+]
+
+function showOperations() {
+  const { operations } = cluster, running = operations.filter(({ state }) => state === 'running').length
+  write($('running'), `${running || 'None'} under way${operations.length > running ? `; the last ${operations.length - running} that ended` : ''}`)
+  $('operations').parentNode.hidden = !operations.length
+  sync($('operations').tBodies[0], 'tr', operations, ({ id }) => id, (row, operation) => fillRow(row, OPERATIONS, operation))
+}
+
+// ---- Asking
+
+async function get(path) {
+  const gone = () => Promise.reject(new Error('It does not answer.'))
+  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(2 * OLD) }).catch(gone)
+  const text = await answer.text().catch(gone)
+  if (!answer.ok) throw new Error(`It answers ${answer.status}: ${text.trim()}`)
+  return JSON.parse(text)
+}
+
+async function refresh(span) {
+  // The heat map is the largest answer and changes least.
+  const kept = heat?.span === span && Math.abs(Date.now() - heat.asked) < 2 * PAUSE
+  const answers = await Promise.allSettled([get('cluster.json'), get('ranges.json'), kept ? null : get(`heat.json?span=${span}`)])
+  const [ofCluster, ofRanges, ofHeat] = answers.map((answer) => answer.value)
+  cluster = ofCluster ?? cluster
+  ranges = ofRanges?.ranges.map((range, at) => Object.assign(range, { at })) ?? ranges
+  if (ofHeat) heat = { ...ofHeat, span, asked: Date.now() }
+  if (cluster) [showCounts, showNodes, showOperations, renewRanges, showHeat].forEach((show) => show())
+  const refused = answers.find((answer) => answer.reason)
+  if (refused) throw refused.reason
+}
+
+// One round at a time. `wake` ends the pause after it.
+let wake = () => {}
+async function poll() {
+  for (;;) {
+    const span = radio('span').value
+    if (!document.hidden) {
+      await refresh(span).then(() => { [answered, failure] = [Date.now(), ''] }, (error) => { failure = error.message })
+      showHealth()
+    }
+    await new Promise((resolve) => {
+      wake = resolve
+      setTimeout(resolve, span === radio('span').value || document.hidden ? PAUSE : 0)
+    })
+  }
+}
+
+head('nodes', NODES)
+head('ranges', RANGES)
+head('operations', OPERATIONS)
+$('search').oninput = relist
+$('reset').onclick = () => pick(null)
+$('list').onscroll = showRanges
+document.onchange = ({ target }) => ({ node: refilter, only: refilter, what: showHeat, span: wake })[target.name || target.id]?.()
+Object.assign($('plot'), {
+  onpointermove: pointAt,
+  onpointerleave: () => point(null),
+  onblur: () => point(null),
+  onfocus: () => cursor || point(SLOTS, 0),
+  onkeydown: steer,
+  onclick: (event) => { pointAt(event); if (cursor) pick(heat.rows[cursor.row]) },
+})
+matchMedia('(prefers-color-scheme: dark)').onchange = showHeat
+document.onvisibilitychange = () => { showHealth(); wake() }
+setInterval(showHealth, 1000) // a question that hangs must not leave the page green
+poll()
