@@ -1,0 +1,320 @@
+// The node's page in Chromium: `node page.cjs few|many HTTP_PORT RESP_PORT`, run by tests/tests/product/page.rs. FLOTILLA_BINARY names
+// the command line, whose own variables name the cluster. A printed line `do VERB NODE` asks the test to do that to a node.
+// With FLOTILLA_PAGE_PICTURES=DIRECTORY it leaves screenshots there.
+const assert = require('node:assert/strict')
+const { existsSync } = require('node:fs')
+const { delimiter, join } = require('node:path')
+const { setTimeout: pause } = require('node:timers/promises')
+const execFile = require('node:util').promisify(require('node:child_process').execFile)
+const { Redis } = require('ioredis')
+const { chromium } = require('playwright-core')
+
+const [, , scene, httpPort, respPort] = process.argv
+const ORIGIN = `http://127.0.0.1:${httpPort}`
+const PATIENCE = 90_000 // a loaded machine is slow; never a measurement
+const MARKUP = '<img src=x onerror=alert(1)>'
+const complaints = []
+let nodeIsGone = false
+
+// Repeats a check until it holds: the page and the cluster both take their time.
+async function until(what, check) {
+  for (const begin = Date.now(); ; await pause(250)) {
+    try {
+      const result = await check()
+      console.log(`${process.uptime().toFixed(1)} s: ${what}`)
+      return result
+    } catch (error) {
+      assert.deepEqual(complaints, [])
+      if (Date.now() - begin > PATIENCE) throw new Error(`still waiting: ${what}`, { cause: error })
+    }
+  }
+}
+
+async function flotilla(...words) {
+  const run = execFile(process.env.FLOTILLA_BINARY, [...words, '-o', 'json'], { maxBuffer: 1 << 26 })
+  // `status` answers with code 5 if something is wrong.
+  const { stdout } = await run.catch((error) => (words[0] === 'status' && error.stdout ? error : Promise.reject(error)))
+  return JSON.parse(stdout).items
+}
+
+// Runs in the page before its own script.
+function watch() {
+  addEventListener('securitypolicyviolation', (event) => console.error(`policy: ${event.violatedDirective}`))
+  const [real, open] = [fetch, new Set()]
+  window.asked = 0
+  window.fetch = (url, options) => {
+    if (open.has(url)) console.error(`asked again before the answer: ${url}`)
+    open.add(url)
+    window.asked++
+    return real(url, options).finally(() => open.delete(url))
+  }
+}
+
+async function open(browser) {
+  const page = await browser.newPage({ colorScheme: 'light', viewport: { width: 1440, height: 1000 } })
+  page.setDefaultTimeout(PATIENCE)
+  page.on('pageerror', (error) => complaints.push(`thrown: ${error.stack}`))
+  page.on('console', (message) => {
+    const expected = nodeIsGone && message.text().includes('net::ERR_')
+    if (message.type() === 'error' && !expected) complaints.push(`console: ${message.text()}`)
+  })
+  page.on('request', (request) => {
+    const own = request.method() === 'GET' && request.url().startsWith(`${ORIGIN}/`)
+    if (!own) complaints.push(`request: ${request.method()} ${request.url()}`)
+  })
+  await page.addInitScript(watch)
+  const answer = await page.goto(ORIGIN)
+  assert.match(answer.headers()['content-security-policy'], /default-src 'none'/)
+  page.on('framenavigated', () => complaints.push('the page was loaded again'))
+  return page
+}
+
+// The first line of each cell of a table.
+const rows = (page, table) => page.$$eval(`#${table} tbody tr`, (all) => all.map((row) => [...row.cells].map((cell) => cell.firstChild.textContent)))
+const ids = async (page) => (await rows(page, 'ranges')).map(([id]) => Number(id))
+const state = (page) => page.getAttribute('body', 'data-state')
+const choose = (page, name) => page.getByRole('radio', { name, exact: true }).check()
+const locate = async (key) => (await flotilla('range', 'locate', key))[0].range.id
+const split = (keys) => until('the split is made', () => flotilla('range', 'split', '--at', keys.join(',')))
+
+async function picture(page, name) {
+  const directory = process.env.FLOTILLA_PAGE_PICTURES
+  if (directory) await page.screenshot({ path: join(directory, `${scene}-${name}.png`), fullPage: true })
+}
+
+// A range of `range ls` as the first five cells of its row.
+function asRow({ id, start, end, leader, voters }) {
+  const text = (key) => key.utf8 ?? key.hex.replace(/../g, '\\x$&')
+  return [`${id}`, text(start) || '(start)', end ? text(end) : '(end)', `${leader}`, voters.toSorted().join(' ')]
+}
+
+async function rangesAgree(page, count, part = (all) => all) {
+  const shown = (await rows(page, 'ranges')).map((row) => row.slice(0, 5))
+  assert.equal(await page.textContent('#found'), `${count.toLocaleString('en')} ranges`)
+  const listed = await flotilla('range', 'ls')
+  assert.equal(listed.length, count)
+  assert.deepEqual(shown, part(listed, shown.length).map(asRow))
+}
+
+// Not "all is well": a busy machine may really have a slow disk.
+async function healthAgrees(page) {
+  const [{ problems }] = await flotilla('status')
+  assert.equal(await page.locator('#problems li').count(), problems.length)
+  assert.equal(await state(page), problems.length ? 'wrong' : 'well')
+  const nodes = (await flotilla('node', 'ls')).map((node) => [`${node.id} · ${node.address}`, node.replicas.toLocaleString('en')])
+  assert.deepEqual((await rows(page, 'nodes')).map(([node, , replicas]) => [node, replicas]), nodes)
+}
+
+async function finds(page, keys) {
+  for (const key of keys) {
+    await page.fill('#search', key)
+    assert.deepEqual(await ids(page), [await until(`${key} is located`, () => locate(key))], key)
+  }
+  await page.fill('#search', '')
+}
+
+// Rows of the heat map that have the legend's last colour somewhere.
+function hottestRows() {
+  const pixels = ({ width, height }, pen) => [...new Uint32Array(pen.getImageData(0, 0, width, height).data.buffer)]
+  const [map, scale] = ['heat', 'scale'].map((id) => document.getElementById(id))
+  const hottest = pixels(scale, scale.getContext('2d')).at(-1)
+  return [...new Set(pixels(map, map.getContext('2d')).flatMap((pixel, at) => (pixel === hottest ? [Math.floor(at / map.width)] : [])))]
+}
+
+// Writes one key and reads another until the function that it returns is called.
+function load(written, read) {
+  const redis = new Redis({ port: Number(respPort) })
+  let going = true
+  const work = (async () => {
+    // Many at once, so that even a slow node gets more of these than it writes for its splits. What it refuses is only less load.
+    const both = () => [redis.set(written, 'v'.repeat(100)), redis.get(read)]
+    for (; going; await pause(200)) await Promise.allSettled(Array.from({ length: 30 }, both).flat())
+    redis.disconnect()
+  })()
+  return () => { going = false; return work }
+}
+
+async function clickHottest(page) {
+  const [[row], count, box] = [await page.evaluate(hottestRows), await page.getAttribute('#heat', 'height'), await page.locator('#plot').boundingBox()]
+  await page.click('#plot', { position: { x: box.width - 2, y: ((row + 0.5) * box.height) / count } })
+}
+
+async function looks(page) {
+  const brightness = () => page.$eval('body', (body) => Number(getComputedStyle(body).backgroundColor.match(/\d+/)[0]))
+  const legend = () => page.$eval('#scale', (scale) => scale.toDataURL())
+  assert.ok((await brightness()) > 200)
+  await picture(page, 'light')
+  const light = await legend()
+  await page.emulateMedia({ colorScheme: 'dark' })
+  await until('it is dark, the heat map too', async () => assert.ok((await brightness()) < 50 && (await legend()) !== light))
+  await picture(page, 'dark')
+  const wide = page.viewportSize()
+  await page.setViewportSize({ width: 380, height: 800 })
+  assert.ok(await page.$eval('html', (all) => all.scrollWidth <= all.clientWidth), 'a narrow page does not scroll sideways')
+  await picture(page, 'narrow')
+  await page.setViewportSize(wide)
+}
+
+async function heatIsWhereTheLoadIs(page) {
+  const [written, read] = await until('the keys are located', () => Promise.all(['50:w', 'a0:r'].map(locate)))
+  for (const [what, row] of [['Reads', 10], ['Bytes written', 5], ['Writes', 5]]) {
+    await choose(page, what)
+    await until(`${what}: row ${row} is hot`, async () => assert.deepEqual(await page.evaluate(hottestRows), [row]))
+  }
+  assert.equal(await page.textContent('#hottest'), 'Most in 50 to 60')
+  await choose(page, 'Hot')
+  await until('both ranges are the hottest', async () => assert.deepEqual(new Set((await ids(page)).slice(0, 2)), new Set([written, read])))
+  await clickHottest(page)
+  assert.deepEqual(await ids(page), [written])
+  await page.mouse.move(0, 0)
+  await page.focus('#plot')
+  await page.keyboard.press('PageDown')
+  assert.match(await page.innerText('#tip'), new RegExp(`^Range ${read}\na0 to b0\n`))
+  await page.keyboard.press('Enter')
+  assert.deepEqual(await ids(page), [read])
+  await page.click('#reset')
+  const hours = page.waitForResponse(/span=hours/)
+  await choose(page, '6 h')
+  assert.ok((await hours).ok())
+  await choose(page, '15 min')
+}
+
+async function filtersAndSorts(page) {
+  await page.selectOption('#node', { label: 'Led by node 2' })
+  await until('the ranges of one leader', async () => {
+    const led = (await flotilla('range', 'ls')).filter((range) => range.leader === 2)
+    assert.deepEqual(await ids(page), led.map((range) => range.id))
+  })
+  await page.click('#reset')
+  const sorted = (await ids(page)).sort((a, b) => a - b)
+  for (const expected of [sorted, sorted.toReversed()]) {
+    await page.getByRole('button', { name: /^Range\b/ }).press('Enter')
+    assert.deepEqual(await ids(page), expected)
+  }
+  await page.getByRole('button', { name: 'From' }).click()
+  // As an id it is one range, as a key in another.
+  await page.fill('#search', '12')
+  assert.deepEqual(await ids(page), [3, 12])
+  await page.fill('#search', 'a\\q')
+  assert.deepEqual(await ids(page), [])
+  assert.match(await page.textContent('#found'), /backslash/)
+  await page.fill('#search', '')
+}
+
+async function splitsShow(page) {
+  await split([MARKUP, '\\x80', '～'])
+  await until('the new ranges show', () => rangesAgree(page, 19))
+  await until('the heat map has the border', async () => assert.ok((await page.locator('#keys span').allTextContents()).includes(MARKUP)))
+  await until('the split is an operation, with its reason', async () => {
+    assert.ok((await rows(page, 'operations')).some((row) => row[1] === 'split-range' && row.at(-1) === "an operator's order"))
+  })
+  assert.equal(await page.locator('img').count(), 0)
+  // Compared as JavaScript's strings, the first three would be found elsewhere.
+  await finds(page, ['😀', '\\x81', '\\xff', 'é', '\\x7f', MARKUP, '<', 'a0', '\\n'])
+}
+
+async function few(page) {
+  const stop = load('50:w', 'a0:r')
+  await until('16 ranges agree with the command line', () => rangesAgree(page, 16))
+  await until('so do problems and nodes', () => healthAgrees(page))
+  await filtersAndSorts(page)
+  await heatIsWhereTheLoadIs(page)
+  await stop()
+  await splitsShow(page)
+  await looks(page)
+  await choose(page, 'Troubled')
+  await until('no range is troubled', async () => assert.deepEqual(await ids(page), []))
+  console.log('do kill 3')
+  await until('the killed node shows', async () => {
+    assert.equal((await rows(page, 'nodes'))[2][1], 'unreachable')
+    assert.match(await page.textContent('#problems'), /node 3/)
+    assert.equal(await state(page), 'wrong')
+    assert.equal((await ids(page)).length, 19)
+  })
+  await picture(page, 'killed')
+  nodeIsGone = true
+  console.log('do kill 1')
+  await until('the page says that its node is gone', async () => {
+    assert.equal(await state(page), 'stale')
+    assert.equal(await page.textContent('#verdict'), 'No news from node 1')
+  })
+  await picture(page, 'gone')
+}
+
+// Somebody reads in the middle of the list, with a key selected, while a range further up is split.
+async function updatesDoNotDisturb(page) {
+  await page.$eval('#list', (list) => { list.focus(); list.scrollTop = list.scrollHeight / 2 })
+  await until('the middle shows', async () => assert.ok((await ids(page))[0] > 2000))
+  await page.$eval('#ranges tbody tr:nth-child(20) .key span', (key) => getSelection().selectAllChildren(key))
+  const seen = () => page.evaluate(() => {
+    const selection = getSelection()
+    const [key, list] = [selection.getRangeAt(0), document.getElementById('list')].map((each) => each.getBoundingClientRect().y)
+    return [document.activeElement.id, `${selection}`, Math.round(key - list)]
+  })
+  const before = await seen()
+  assert.match(before[1], /^[0-9a-f]{4}$/)
+  await split(['0001'])
+  await until('the split shows', async () => assert.equal(await page.textContent('#found'), '5,001 ranges'))
+  assert.deepEqual(await seen(), before)
+}
+
+// A headless browser hides no tab, so the page is only told so.
+const hide = (page, hidden) => page.evaluate((value) => {
+  Object.defineProperty(document, 'hidden', { value, configurable: true })
+  document.dispatchEvent(new Event('visibilitychange'))
+  return window.asked
+}, hidden)
+
+// From the 4,096 ranges with which a cluster can begin to 5,000. In steps: a build for debugging answers nobody during a large split.
+async function grow() {
+  const keys = Array.from({ length: 904 }, (_, at) => `user:${String(at).padStart(4, '0')}`)
+  while (keys.length) await split(keys.splice(0, 113))
+}
+
+async function many(page) {
+  const stop = load('8008:w', '2008:r')
+  await until('the first ranges agree with the command line', () => rangesAgree(page, 5000, (all, count) => all.slice(0, count)))
+  assert.ok((await ids(page)).length < 100, 'only rows in sight are made')
+  await page.press('#list', 'End')
+  await until('so do the last', () => rangesAgree(page, 5000, (all, count) => all.slice(-count)))
+  await finds(page, ['user:0500x', '7abc', '\\x00'])
+  const written = await until('the key is located', () => locate('8008:w'))
+  await until('the hottest row leads to the range that is written', async () => {
+    await clickHottest(page)
+    assert.ok((await ids(page)).includes(written))
+    assert.match(await page.textContent('#found'), /^\d\d of 5,000 ranges/)
+  })
+  await stop()
+  await page.click('#reset')
+  await looks(page)
+  await updatesDoNotDisturb(page)
+  const asked = await hide(page, true)
+  await pause(2500) // longer than the page pauses: that nothing happens shows in no other way
+  assert.equal(await page.evaluate(() => window.asked), asked, 'a hidden page asks nothing')
+  await hide(page, false)
+  await until('it is live', async () => assert.notEqual(await state(page), 'stale'))
+  nodeIsGone = true
+  console.log('do freeze 1')
+  await until('a node that hangs makes the page stale', async () => assert.equal(await state(page), 'stale'))
+  console.log('do thaw 1')
+  await until('it is live again', async () => assert.notEqual(await state(page), 'stale'))
+}
+
+async function main() {
+  const executablePath = process.env.PATH.split(delimiter).map((directory) => join(directory, 'chromium')).find(existsSync)
+  assert.ok(executablePath, 'chromium is on the PATH (tests/run installs it)')
+  if (scene === 'many') await grow()
+  const args = ['--disable-gpu', '--disable-quic', '--disable-background-networking', '--disable-component-update', '--disable-sync']
+  const browser = await chromium.launch({ executablePath, args, timeout: PATIENCE })
+  try {
+    await { few, many }[scene](await open(browser))
+    assert.deepEqual(complaints, [])
+  } finally {
+    await browser.close()
+  }
+}
+
+main().catch((error) => {
+  console.error(error)
+  process.exit(1)
+})
