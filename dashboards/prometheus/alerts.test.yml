@@ -1,58 +1,525 @@
 # promtool test rules dashboards/prometheus/alerts.test.yml
+# A value is a minute. Beside what is broken stands what comes near and must stay quiet: the node b, or the cluster flotilla-2.
+# A look without exp_alerts expects none.
 rule_files:
   - alerts.yml
 evaluation_interval: 1m
 tests:
-  - interval: 1m
+  - name: all nodes are down
+    interval: 1m
     input_series:
-      - series: flotilla_replicas_barred{instance="a:7401"}
-        values: "0 0 1 1 1"
-      - series: flotilla_replicas_barred{instance="b:7401"}
-        values: "0 0 0 0 0"
+      - {series: 'up{job="flotilla",instance="a"}', values: 1 0x3 1}
+      - {series: 'up{job="flotilla",instance="b"}', values: 1 0x3 0}
+      - {series: 'up{job="flotilla-2",instance="a"}', values: 0x5}
+      - {series: 'up{job="flotilla-2",instance="b"}', values: 1x5}
+      - {series: 'up{job="other",instance="a"}', values: 0x5}
     alert_rule_test:
-      - eval_time: 1m
-        alertname: FlotillaReplicaBarred
+      - {eval_time: 1m, alertname: FlotillaClusterDown}
+      - eval_time: 2m
+        alertname: FlotillaClusterDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla}
+            exp_annotations:
+              summary: "No node of flotilla answers Prometheus"
+              description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+              runbook_url: docs/runbooks.md#flotillaclusterdown
+      - {eval_time: 5m, alertname: FlotillaClusterDown}
+
+  - name: all targets of one cluster are gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="flotilla",instance="a"}', values: 1 1 stale}
+      - {series: 'up{job="flotilla-2",instance="a"}', values: 1x9}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaClusterDown}
+      - eval_time: 4m
+        alertname: FlotillaClusterDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla}
+            exp_annotations:
+              summary: "No node of flotilla answers Prometheus"
+              description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+              runbook_url: docs/runbooks.md#flotillaclusterdown
+
+  - name: no job has flotilla in its name
+    interval: 1m
+    input_series:
+      - {series: 'up{job="other",instance="a"}', values: 1x3}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: FlotillaClusterDown
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No node of any Flotilla cluster answers Prometheus"
+              description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+              runbook_url: docs/runbooks.md#flotillaclusterdown
+
+  - name: a node is down, and is told of once; b only restarts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="flotilla",instance="a"}', values: 1 0x3 1}
+      - {series: 'up{job="flotilla",instance="b"}', values: 1 1 0 1 1 1}
+      - {series: 'up{job="flotilla",instance="c"}', values: 1x5}
+      - {series: 'flotilla_nodes{job="flotilla",instance="c",state="unreachable"}', values: 0 1 2 1 1 0}
+      - {series: 'up{job="other",instance="a"}', values: 0x5}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: FlotillaNodeDown}
+      - eval_time: 3m
+        alertname: FlotillaNodeDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "a does not answer Prometheus"
+              description: "`flotilla status` says whether the other nodes reach it."
+              runbook_url: docs/runbooks.md#flotillanodedown
+      - {eval_time: 5m, alertname: FlotillaNodeDown}
+
+  - name: a node is cut off, and what it says of ranges does not count
+    interval: 1m
+    input_series:
+      - {series: 'up{job="flotilla",instance="a"}', values: 1x9}
+      - {series: 'up{job="flotilla",instance="b"}', values: 1x9}
+      - {series: 'flotilla_nodes{job="flotilla",instance="a",state="live"}', values: 3 1x4 3}
+      - {series: 'flotilla_nodes{job="flotilla",instance="a",state="unreachable"}', values: 0 2x4 0}
+      - {series: 'flotilla_nodes{job="flotilla",instance="b",state="live"}', values: 3 2x4 3}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="a",state="no_majority"}', values: 0 16x4 0}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="b",state="no_majority"}', values: 0x6}
+      - {series: 'flotilla_meta_has_leader{job="flotilla",instance="a"}', values: 1 0x4 1}
+      - {series: 'flotilla_meta_has_leader{job="flotilla",instance="b"}', values: 1x6}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: FlotillaNodeDown
+        exp_alerts:
+          - exp_labels: {severity: warning, missed_by: nodes, job: flotilla}
+            exp_annotations:
+              summary: "Nodes of flotilla miss a node that Prometheus does not find down"
+              description: "It is cut off, or it is down and no target. `flotilla node ls` names it."
+              runbook_url: docs/runbooks.md#flotillanodedown
+      - {eval_time: 4m, alertname: FlotillaRangesDown}
+      - {eval_time: 6m, alertname: FlotillaNodeDown}
+
+  - name: a node runs and is no target
+    interval: 1m
+    input_series:
+      - {series: 'up{job="flotilla",instance="a"}', values: 1x15}
+      - {series: 'up{job="flotilla",instance="b"}', values: 1 stale _x10 1x3}
+      - {series: 'flotilla_nodes{job="flotilla",instance="a",state="live"}', values: 2x15}
+      - {series: 'up{job="flotilla-2",instance="a"}', values: 1x15}
+      - {series: 'flotilla_nodes{job="flotilla-2",instance="a",state="live"}', values: 1x15}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FlotillaNodeNotScraped}
+      - eval_time: 11m
+        alertname: FlotillaNodeNotScraped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "Nodes of flotilla that run, and are no targets of Prometheus: 1"
+              description: "No alert sees their disks, clocks or certificates."
+              runbook_url: docs/runbooks.md#flotillanodenotscraped
+      - {eval_time: 13m, alertname: FlotillaNodeNotScraped}
+
+  - name: a check fails
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_healthcheck{job="flotilla",instance="a",type="readyz",name="data"}', values: 1 0x6 1}
+      - {series: 'flotilla_healthcheck{job="flotilla",instance="b",type="readyz",name="data"}', values: 1x3 0x3 1}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: FlotillaNodeNotReady}
+      - eval_time: 6m
+        alertname: FlotillaNodeNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a, type: readyz, name: data}
+            exp_annotations:
+              summary: "a fails the check data of /readyz"
+              description: "That page of the node says why."
+              runbook_url: docs/runbooks.md#flotillanodenotready
+      - {eval_time: 8m, alertname: FlotillaNodeNotReady}
+
+  - name: a node restarts again and again
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="flotilla",instance="a"}', values: 0 60 120 180x40}
+      - {series: 'process_start_time_seconds{job="flotilla",instance="b"}', values: 0 60 120x41}
+      - {series: 'process_start_time_seconds{job="other",instance="a"}', values: 0+60x43}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: FlotillaRestartsOften}
+      - eval_time: 3m
+        alertname: FlotillaRestartsOften
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "a started 3 times in half an hour"
+              description: "The last lines of its log before each start say why it ended."
+              runbook_url: docs/runbooks.md#flotillarestartsoften
+      - {eval_time: 35m, alertname: FlotillaRestartsOften}
+
+  - name: ranges are down, and each counts once
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_nodes{job="flotilla",instance="a",state="live"}', values: 2x5}
+      - {series: 'flotilla_nodes{job="flotilla",instance="b",state="live"}', values: 2x5}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="a",state="no_leader"}', values: 0 4 4 4 0}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="b",state="no_leader"}', values: 0 4 4 4 0}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="a",state="no_majority"}', values: 0 3 3 3 0}
+      - {series: 'flotilla_nodes{job="flotilla-2",instance="a",state="live"}', values: 3x5}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla-2",instance="a",state="no_leader"}', values: 0 0 5 0 0}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaRangesDown}
+      - eval_time: 2m
+        alertname: FlotillaRangesDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla}
+            exp_annotations:
+              summary: "Ranges of flotilla without a leader or a majority: 4"
+              description: "Their keys can be neither read nor written. `flotilla status` says which nodes they lack."
+              runbook_url: docs/runbooks.md#flotillarangesdown
+      - {eval_time: 4m, alertname: FlotillaRangesDown}
+
+  - name: the meta group has no leader
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_meta_has_leader{job="flotilla",instance="a"}', values: 1 0x2 1}
+      - {series: 'flotilla_meta_has_leader{job="flotilla",instance="b"}', values: 1 0x2 1}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: FlotillaRangesDown}
+      - eval_time: 3m
+        alertname: FlotillaRangesDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "The meta group of flotilla has no leader"
+              description: "Nothing is repaired or moved, and no node can join. Other ranges serve without it."
+              runbook_url: docs/runbooks.md#flotillarangesdown
+      - {eval_time: 4m, alertname: FlotillaRangesDown}
+
+  - name: ranges lack a replica; flotilla-2 has one node and lacks none
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_nodes{job="flotilla",instance="a",state="live"}', values: 2x35}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="a",state="at_risk"}', values: 0 7x32 0}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla",instance="a",state="short"}', values: 0 9x32 0}
+      - {series: 'flotilla_nodes{job="flotilla-2",instance="a",state="live"}', values: 1x35}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla-2",instance="a",state="at_risk"}', values: 16x35}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla-2",instance="a",state="short"}', values: 0x35}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: FlotillaMajorityAtRisk}
+      - eval_time: 16m
+        alertname: FlotillaMajorityAtRisk
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla}
+            exp_annotations:
+              summary: "Ranges of flotilla that the loss of one more node would stop: 7"
+              description: "Restart nothing. `flotilla status` says which nodes must not stop."
+              runbook_url: docs/runbooks.md#flotillamajorityatrisk
+      - {eval_time: 30m, alertname: FlotillaRangesShort}
+      - eval_time: 31m
+        alertname: FlotillaRangesShort
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "Ranges of flotilla that are short of replicas: 9"
+              description: "`flotilla balance plan` says what keeps them from being repaired."
+              runbook_url: docs/runbooks.md#flotillarangesshort
+      - {eval_time: 34m, alertname: FlotillaMajorityAtRisk}
+      - {eval_time: 34m, alertname: FlotillaRangesShort}
+
+  - name: elections do not end; flotilla-2 is restarted node by node
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_ranges{job="flotilla",instance="a"}', values: 16x40}
+      - {series: 'flotilla_raft_elections_won_total{job="flotilla",instance="a"}', values: 0+10x25 250x15}
+      - {series: 'flotilla_ranges{job="flotilla-2",instance="a"}', values: 16x40}
+      - {series: 'flotilla_raft_elections_won_total{job="flotilla-2",instance="a"}', values: 0+6x6 36x34}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FlotillaElectionsDoNotEnd}
+      - eval_time: 20m
+        alertname: FlotillaElectionsDoNotEnd
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "Leaders of flotilla keep changing: 50 elections in five minutes"
+              description: "Requests wait during each. Look for a bad link, a slow disk, or too little CPU."
+              runbook_url: docs/runbooks.md#flotillaelectionsdonotend
+      - {eval_time: 32m, alertname: FlotillaElectionsDoNotEnd}
+
+  - name: writes are refused among many reads; flotilla-2 has one bad minute and a client that errs
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_requests_total{job="flotilla",instance="a",api="resp",op="write",code="ok"}', values: 0+90x15}
+      - {series: 'flotilla_requests_total{job="flotilla",instance="a",api="resp",op="write",code="no_space"}', values: 0+10x8 80x7}
+      - {series: 'flotilla_requests_total{job="flotilla",instance="a",api="peer",op="write",code="no_space"}', values: 0+10x15}
+      - {series: 'flotilla_requests_total{job="flotilla",instance="a",api="resp",op="read",code="ok"}', values: 0+100000x15}
+      - {series: 'flotilla_requests_total{job="flotilla-2",instance="a",api="resp",op="write",code="ok"}', values: 0+100x15}
+      - {series: 'flotilla_requests_total{job="flotilla-2",instance="a",api="resp",op="write",code="unknown"}', values: 0x3 50x11}
+      - {series: 'flotilla_requests_total{job="flotilla-2",instance="a",api="resp",op="write",code="invalid"}', values: 0+50x15}
+      - {series: 'flotilla_requests_total{job="flotilla-2",instance="a",api="resp",op="read",code="ok"}', values: 0x15}
+      - {series: 'flotilla_requests_total{job="flotilla-2",instance="a",api="resp",op="read",code="unknown"}', values: 0x15}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: FlotillaRequestsFail}
+      - eval_time: 6m
+        alertname: FlotillaRequestsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla, op: write}
+            exp_annotations:
+              summary: "10% of writes to flotilla are refused or not answered"
+              description: "`flotilla node stats` has the reasons."
+              runbook_url: docs/runbooks.md#flotillarequestsfail
+      - {eval_time: 12m, alertname: FlotillaRequestsFail}
+
+  - name: requests are slow; c has none
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="a",le="0.4096",op="write"}', values: 0x15 100+100x9}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="a",le="0.8192",op="write"}', values: 0+100x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="a",le="+Inf",op="write"}', values: 0+100x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="b",le="0.4096",op="write"}', values: 0+995x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="b",le="0.8192",op="write"}', values: 0+1000x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="b",le="+Inf",op="write"}', values: 0+1000x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="c",le="0.4096",op="write"}', values: 5x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="c",le="0.8192",op="write"}', values: 5x25}
+      - {series: 'flotilla_request_duration_seconds_bucket{job="flotilla",instance="c",le="+Inf",op="write"}', values: 5x25}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FlotillaRequestsSlow}
+      - eval_time: 12m
+        alertname: FlotillaRequestsSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a, op: write}
+            exp_annotations:
+              summary: "One in a hundred writes at a takes 815.1ms or more"
+              description: "`flotilla slow` says where the time goes."
+              runbook_url: docs/runbooks.md#flotillarequestsslow
+      - {eval_time: 24m, alertname: FlotillaRequestsSlow}
+
+  - name: log writes are slow; those of c hang, and are not measured
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="a",le="0.0512"}', values: 0x15 100+100x9}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="a",le="0.2048"}', values: 0+100x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="a",le="+Inf"}', values: 0+100x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="b",le="0.0512"}', values: 0+995x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="b",le="0.2048"}', values: 0+1000x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="b",le="+Inf"}', values: 0+1000x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="c",le="0.0512"}', values: 5x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="c",le="0.2048"}', values: 5x25}
+      - {series: 'flotilla_storage_commit_duration_seconds_bucket{job="flotilla",instance="c",le="+Inf"}', values: 5x25}
+      - {series: 'flotilla_node_unfit{job="flotilla",instance="c",reason="slow_disk"}', values: 0 1x14 0x9}
+      - {series: 'flotilla_node_unfit{job="flotilla",instance="b",reason="clock"}', values: 1x25}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FlotillaLogWritesSlow}
+      - eval_time: 12m
+        alertname: FlotillaLogWritesSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The disk of a is slow to write the log, or hangs"
+              description: "`flotilla node stats` shows it beside the others."
+              runbook_url: docs/runbooks.md#flotillalogwritesslow
+          - exp_labels: {severity: warning, job: flotilla, instance: c}
+            exp_annotations:
+              summary: "The disk of c is slow to write the log, or hangs"
+              description: "`flotilla node stats` shows it beside the others."
+              runbook_url: docs/runbooks.md#flotillalogwritesslow
+      - {eval_time: 24m, alertname: FlotillaLogWritesSlow}
+
+  - name: checkpoints fall behind, on c now and then; b had one burst
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_refusals_total{job="flotilla",instance="a",what="proposal",reason="log"}', values: 0+5x12 60x12}
+      - {series: 'flotilla_storage_refusals_total{job="flotilla",instance="b",what="proposal",reason="memory"}', values: 0x8 9x16}
+      - {series: 'flotilla_storage_refusals_total{job="flotilla",instance="b",what="proposal",reason="space"}', values: 0+5x25}
+      - {series: 'flotilla_node_unfit{job="flotilla",instance="c",reason="checkpoints"}', values: 0 1 0 0 1 0 0 1 0 0 1 0x14}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FlotillaCheckpointsBehind}
+      - eval_time: 12m
+        alertname: FlotillaCheckpointsBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The checkpoints of a fall behind the writes"
+              description: "Its log or its memtables are full, and writes wait or are refused."
+              runbook_url: docs/runbooks.md#flotillacheckpointsbehind
+          - exp_labels: {severity: warning, job: flotilla, instance: c}
+            exp_annotations:
+              summary: "The checkpoints of c fall behind the writes"
+              description: "Its log or its memtables are full, and writes wait or are refused."
+              runbook_url: docs/runbooks.md#flotillacheckpointsbehind
+      - {eval_time: 20m, alertname: FlotillaCheckpointsBehind}
+
+  - name: a fills up, c is nearly full; b fills too slowly, d has free pages, e is mostly empty
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="a"}', values: 500-2x25 900x14}
+      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="a"}', values: 0x40}
+      - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="a"}', values: 100x40}
+      - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="a"}', values: 1000x40}
+      - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="b"}', values: 500-0.5x40}
+      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="b"}', values: 0x40}
+      - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="b"}', values: 100x40}
+      - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="b"}', values: 1000x40}
+      - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="c"}', values: 190x25 900x14}
+      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="c"}', values: 0x40}
+      - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="c"}', values: 100x40}
+      - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="c"}', values: 1000x40}
+      - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="d"}', values: 50x40}
+      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="d"}', values: 400x40}
+      - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="d"}', values: 100x40}
+      - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="d"}', values: 1000x40}
+      - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="e"}', values: 950-5x40}
+      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="e"}', values: 0x40}
+      - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="e"}', values: 100x40}
+      - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="e"}', values: 1000x40}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: FlotillaDiskFillsUp}
+      - eval_time: 20m
+        alertname: FlotillaDiskFillsUp
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The disk of a is nearly full, or will be within six hours"
+              description: "Then its state may not grow. `flotilla node stats` shows what is free."
+              runbook_url: docs/runbooks.md#flotilladiskfillsup
+          - exp_labels: {severity: warning, job: flotilla, instance: c}
+            exp_annotations:
+              summary: "The disk of c is nearly full, or will be within six hours"
+              description: "Then its state may not grow. `flotilla node stats` shows what is free."
+              runbook_url: docs/runbooks.md#flotilladiskfillsup
+      - {eval_time: 30m, alertname: FlotillaDiskFillsUp}
+
+  - name: a disk is full; that of b was for a moment
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_space_shortage{job="flotilla",instance="a"}', values: 0 1 2 3 1 0x4}
+      - {series: 'flotilla_storage_space_shortage{job="flotilla",instance="b"}', values: 0 1 0x7}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: FlotillaDiskFull}
+      - eval_time: 3m
+        alertname: FlotillaDiskFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The disk of a is full"
+              description: "Its state may not grow. Restart no other node: writes need them all."
+              runbook_url: docs/runbooks.md#flotilladiskfull
+      - {eval_time: 7m, alertname: FlotillaDiskFull}
+
+  - name: the scrubber finds damage, on c before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_scrub_errors_total{job="flotilla",instance="a"}', values: 0 0 1x70}
+      - {series: 'flotilla_storage_scrub_errors_total{job="flotilla",instance="b"}', values: 0x72}
+      - {series: 'flotilla_storage_scrub_errors_total{job="flotilla",instance="c"}', values: _ _ 1x70}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaDiskDamaged}
+      - eval_time: 3m
+        alertname: FlotillaDiskDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The scrubber of a found damage"
+              description: "The node's log says what and where. If the node ended with code 71, do not start it again."
+              runbook_url: docs/runbooks.md#flotilladiskdamaged
+          - exp_labels: {severity: critical, job: flotilla, instance: c}
+            exp_annotations:
+              summary: "The scrubber of c found damage"
+              description: "The node's log says what and where. If the node ended with code 71, do not start it again."
+              runbook_url: docs/runbooks.md#flotilladiskdamaged
+      - {eval_time: 70m, alertname: FlotillaDiskDamaged}
+
+  - name: a replica is barred
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_replicas_barred{job="flotilla",instance="a"}', values: 0 0 1 1 0}
+      - {series: 'flotilla_replicas_barred{job="flotilla",instance="b"}', values: 0x4}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaReplicaBarred}
       - eval_time: 2m
         alertname: FlotillaReplicaBarred
         exp_alerts:
-          - exp_labels:
-              severity: critical
-              instance: a:7401
+          - exp_labels: {severity: critical, job: flotilla, instance: a}
             exp_annotations:
-              summary: "Barred replicas on a:7401: 1. Their state differed from that of most others, and they serve nothing"
-              description: "`flotilla range check` names them; docs/operations.md, \"Replicas that differ\", says what to do."
-  - interval: 1m
+              summary: "Barred replicas on a: 1. Their state differed from that of most others, and they serve nothing"
+              description: "`flotilla range check` names them."
+              runbook_url: docs/runbooks.md#flotillareplicabarred
+      - {eval_time: 4m, alertname: FlotillaReplicaBarred}
+
+  - name: an audit ends unclear
+    interval: 1m
     input_series:
-      - series: flotilla_clock_wrong{instance="a:7401"}
-        values: "0 0 1 1 1"
+      - {series: 'flotilla_audits_total{job="flotilla",instance="a",verdict="unclear"}', values: 0 0 1x70}
+      - {series: 'flotilla_audits_total{job="flotilla",instance="a",verdict="same"}', values: 0+5x72}
     alert_rule_test:
-      - eval_time: 1m
-        alertname: FlotillaClockWrong
-      - eval_time: 2m
-        alertname: FlotillaClockWrong
-        exp_alerts:
-          - exp_labels:
-              severity: warning
-              instance: a:7401
-            exp_annotations:
-              summary: "The wall clock of a:7401 is far from those of most other nodes, which lead in its place"
-              description: "`flotilla status` shows by how much; docs/operations.md, \"Clocks\", says what follows from it."
-  - interval: 1m
-    input_series:
-      - series: flotilla_audits_total{instance="a:7401",verdict="unclear"}
-        values: "0 0 1 1 1 _x70"
-      - series: flotilla_audits_total{instance="a:7401",verdict="same"}
-        values: "0 5 10 15 20 _x70"
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: FlotillaReplicasDiffer
+      - {eval_time: 1m, alertname: FlotillaReplicasDiffer}
       - eval_time: 3m
         alertname: FlotillaReplicasDiffer
         exp_alerts:
-          - exp_labels:
-              severity: critical
-              instance: a:7401
-              verdict: unclear
+          - exp_labels: {severity: critical, job: flotilla, instance: a, verdict: unclear}
             exp_annotations:
-              summary: "Replicas of a range with one on a:7401 differ, and nobody knows which one is right"
-              description: "`flotilla range check` names the range; docs/operations.md, \"Replicas that differ\", says what to do."
+              summary: "Replicas of a range with one on a differ, and nobody knows which one is right"
+              description: "`flotilla range check` names the range."
+              runbook_url: docs/runbooks.md#flotillareplicasdiffer
+      - {eval_time: 70m, alertname: FlotillaReplicasDiffer}
+
+  - name: the clock of a is wrong, that of c drifts
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_clock_wrong{job="flotilla",instance="a"}', values: 0 0 1x11 0}
+      - {series: 'flotilla_clock_ahead_seconds{job="flotilla",instance="a"}', values: 0 0 60x11 0}
+      - {series: 'flotilla_clock_wrong{job="flotilla",instance="b"}', values: 0x14}
+      - {series: 'flotilla_clock_ahead_seconds{job="flotilla",instance="b"}', values: 1x14}
+      - {series: 'flotilla_clock_wrong{job="flotilla",instance="c"}', values: 0x14}
+      - {series: 'flotilla_clock_ahead_seconds{job="flotilla",instance="c"}', values: -4x13 0}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaClockWrong}
+      - eval_time: 2m
+        alertname: FlotillaClockWrong
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The wall clock of a is far from those of most other nodes, which lead in its place"
+              description: "`flotilla status` shows by how much."
+              runbook_url: docs/runbooks.md#flotillaclockwrong
+      - eval_time: 13m
+        alertname: FlotillaClockWrong
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "The wall clock of a is far from those of most other nodes, which lead in its place"
+              description: "`flotilla status` shows by how much."
+              runbook_url: docs/runbooks.md#flotillaclockwrong
+          - exp_labels: {severity: warning, verdict: drifts, job: flotilla, instance: c}
+            exp_annotations:
+              summary: "The wall clock of c is 4s from the middle one"
+              description: "`flotilla node stats` shows all clocks."
+              runbook_url: docs/runbooks.md#flotillaclockwrong
+      - {eval_time: 14m, alertname: FlotillaClockWrong}
+
+  - name: a certificate has 31, 29 and 6 days left, and is renewed
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_tls_certificate_expiry_timestamp_seconds{job="flotilla",instance="a",certificate="node"}', values: 2678400 2505600 518400 63072000}
+      - {series: 'flotilla_tls_certificate_expiry_timestamp_seconds{job="flotilla",instance="a",certificate="ca"}', values: 315360000x3}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: FlotillaCertificateEnds}
+      - eval_time: 1m
+        alertname: FlotillaCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a, certificate: node}
+            exp_annotations:
+              summary: "The node certificate of a has less than 30 days left"
+              description: "After its end the node is refused when it dials."
+              runbook_url: docs/runbooks.md#flotillacertificateends
+      - eval_time: 2m
+        alertname: FlotillaCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a, certificate: node}
+            exp_annotations:
+              summary: "The node certificate of a has less than 30 days left"
+              description: "After its end the node is refused when it dials."
+              runbook_url: docs/runbooks.md#flotillacertificateends
+          - exp_labels: {severity: critical, job: flotilla, instance: a, certificate: node}
+            exp_annotations:
+              summary: "The node certificate of a has less than 7 days left"
+              description: "After its end the node is refused when it dials."
+              runbook_url: docs/runbooks.md#flotillacertificateends
+      - {eval_time: 3m, alertname: FlotillaCertificateEnds}

@@ -7,7 +7,13 @@ global:
 rule_files:
   - alerts.yml
 
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets: ["127.0.0.1:9093"]
+
 scrape_configs:
+  # One job for each cluster. Boards and alerts know it by "flotilla" in its name.
   - job_name: flotilla
     static_configs:
       - targets: ["127.0.0.1:7401", "127.0.0.1:7411", "127.0.0.1:7421"]

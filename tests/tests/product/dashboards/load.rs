@@ -1,0 +1,80 @@
+//! A light load that knows its own rate, so that panels can be held against it: one client, which goes round the nodes.
+
+use redis::{Connection, RedisResult};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// Keys of 2 bytes with values of 100, over all ranges: 6,528 bytes, on which `scenes.txt` counts.
+const KEYS: usize = 64;
+/// After each write, the key `00` is read so often.
+const READS: usize = 3;
+
+#[derive(Default)]
+struct Shared {
+    /// When each write was answered, however.
+    writes: Mutex<Vec<Instant>>,
+    nodes: AtomicUsize,
+    stop: AtomicBool,
+}
+
+/// Ends when dropped.
+pub(super) struct Load(Arc<Shared>, Option<JoinHandle<()>>);
+
+impl Load {
+    /// It sends nothing yet.
+    pub(super) fn new(ports: Vec<u16>) -> Load {
+        let shared = Arc::new(Shared::default());
+        let theirs = shared.clone();
+        Load(shared, Some(std::thread::spawn(move || work(&theirs, &ports))))
+    }
+
+    /// From now on it goes to the first so many nodes.
+    pub(super) fn send_to(&self, nodes: usize) {
+        self.0.nodes.store(nodes, Ordering::Relaxed);
+    }
+
+    pub(super) fn writes_per_second(&self, window: Duration) -> f64 {
+        let writes = self.0.writes.lock().expect("sound");
+        let recent = writes.iter().rev().take_while(|at| at.elapsed() < window);
+        recent.count() as f64 / window.as_secs_f64()
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.0.stop.store(true, Ordering::Relaxed);
+        let _ = self.1.take().map(JoinHandle::join);
+    }
+}
+
+fn work(shared: &Shared, ports: &[u16]) {
+    let mut connections: Vec<Option<Connection>> = ports.iter().map(|_| None).collect();
+    for round in (0..).take_while(|_| !shared.stop.load(Ordering::Relaxed)) {
+        std::thread::sleep(Duration::from_millis(15)); // pace: the load is meant to be light
+        let Some(at) = usize::checked_rem(round, shared.nodes.load(Ordering::Relaxed)) else {
+            continue;
+        };
+        let Some(mut connection) = connections[at].take().or_else(|| connect(ports[at]).ok()) else {
+            continue;
+        };
+        let mut is_answered = |words: &[&str]| {
+            let answer = redis::cmd(words[0]).arg(&words[1..]).exec(&mut connection);
+            !answer.is_err_and(|error| error.is_io_error())
+        };
+        if is_answered(&["SET", &format!("{:02x}", round % KEYS * 4), &"v".repeat(100)]) {
+            shared.writes.lock().expect("sound").push(Instant::now());
+            if (0..READS).all(|_| is_answered(&["GET", "00"])) {
+                connections[at] = Some(connection);
+            }
+        }
+    }
+}
+
+fn connect(port: u16) -> RedisResult<Connection> {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{port}/"))?;
+    let connection = client.get_connection_with_timeout(Duration::from_secs(5))?;
+    connection.set_read_timeout(Some(Duration::from_secs(10)))?;
+    Ok(connection)
+}
