@@ -27,6 +27,9 @@ pub(crate) fn row(status: &Status, generation: u64) -> ReplicaRow {
 /// What is known of a range, and what its replica here adds: who votes is not in the descriptor.
 pub(crate) fn known_here(row: RangeRow, status: &Status) -> RangeRow {
     let membership = &status.membership;
+    if membership.nodes.is_empty() {
+        return row; // it waits for its first snapshot
+    }
     let votes =
         |replica: &ReplicaId| membership.voters.contains(replica) || membership.outgoing.contains(replica);
     let (voters, learners): (Vec<_>, Vec<_>) =
@@ -103,6 +106,11 @@ mod tests {
             since_quorum_contact: Some(Duration::ZERO),
         };
         let range = known_here(RangeRow::default(), &status);
+        let newborn = Status {
+            membership: Membership::default(),
+            ..status.clone()
+        };
+        assert_eq!(known_here(range.clone(), &newborn), range);
         assert_eq!((range.voters, range.learners), (vec![1, 2], vec![3]));
         let row = row(&status, 12);
         assert_eq!(

@@ -101,7 +101,14 @@ pub(super) fn ranges(dir: &Path, node: &Node) -> Result<Vec<Range>, Refusal> {
         voters: numbers(&item["voters"]),
         learners: numbers(&item["learners"]),
     };
-    Ok(say(dir, node, "range ls")?.iter().map(range).collect())
+    let ranges: Vec<Range> = say(dir, node, "range ls")?.iter().map(range).collect();
+    match ranges.iter().find(|range| range.voters.is_empty()) {
+        None => Ok(ranges),
+        Some(range) => Err(Refusal {
+            why: format!("node {} lists range {} without voters", node.id, range.id),
+            is_odd: true,
+        }),
+    }
 }
 
 /// Nodes with a replica of the meta group, the leader first.
