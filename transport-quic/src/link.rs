@@ -174,12 +174,15 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
     let closed = link.connection.close_reason();
     count(&shared, &ended, closed.as_ref());
     // What the other side said counts more than what a stream noticed of it.
-    let reason = closed.map_or_else(|| ended.to_string(), |closed| describe(&closed));
+    let reason = closed.as_ref().map_or_else(|| ended.to_string(), describe);
+    let is_stop = matches!(&closed, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == Code::Stopping.into());
     link.close(ended.code(), &reason);
     let replaced = !peer.link().is_some_and(|current| Arc::ptr_eq(&current, &link));
     peer.ended(&shared, &link, reason.clone());
     if replaced || shared.stopping() {
         tracing::debug!(peer = id, %reason, "a replaced link ended");
+    } else if is_stop {
+        tracing::info!(peer = id, %reason, "link lost");
     } else {
         tracing::warn!(peer = id, %reason, "link lost");
     }
