@@ -1,8 +1,16 @@
-//! What this node can tell about the cluster: the answers of `flotilla status`, `range ls`, `range show`, `range hot` and `node
-//! ls`. Also passes on orders to split, and receives nodes that join.
+//! What this node can tell about itself and the cluster: to the command line, the page and the metrics. Also passes on orders to split,
+//! and receives nodes that join.
 
+mod heat;
+pub(crate) mod inquiry;
+mod leaders;
+mod page;
+pub(crate) mod past;
+pub(crate) mod problems;
 pub(crate) mod refresh;
 mod replica_row;
+pub(crate) mod stats;
+mod troubles;
 
 use crate::apply::{Audits, Load, Loads};
 use crate::audit::Verdict;
@@ -14,21 +22,28 @@ use crate::cluster::join::{self, Reception};
 use crate::descriptor::RangeDescriptor;
 use crate::gateway::native::{Admin, Done};
 use crate::health::{Health, Kind};
-use crate::meta::{Fleet, Ids, Member, MetaClient, NodeState};
+use crate::meta::{Fleet, Ids, Member, MetaClient, NodeState, Placement};
+use crate::metrics::Metrics;
+use crate::options::NodeOptions;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::split::{At, Order};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
+use crate::slow::SlowLog;
+use crate::top::Top;
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_client::protocol::{
-    AuditRow, AuditVerdict, ClockRow, LoadRow, NodeRow, RangeRow, Rejection, Response, RouteRow, Routes,
-    SplitBy, SplitOrder, Status,
+    AuditRow, AuditVerdict, ClockRow, LoadRow, Malformed, NodeRow, RangeRow, Rejection, Response, RouteRow,
+    Routes, SplitBy, SplitOrder, Status,
 };
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId};
-use std::sync::{Arc, Weak};
+use past::Past;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
+use store_redb::Store;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use transport_quic::Transport;
@@ -44,6 +59,8 @@ pub(crate) struct Overview {
     pub(crate) meta: MetaClient,
     /// All nodes, as the meta group told last.
     pub(crate) fleet: watch::Receiver<Fleet>,
+    /// What it wants moved, and by which rules.
+    pub(crate) placement: watch::Receiver<Option<Placement>>,
     /// Ids for new groups and replicas, given to nobody else.
     pub(crate) ids: Arc<Ids>,
     pub(crate) rafts: Rafts,
@@ -55,6 +72,12 @@ pub(crate) struct Overview {
     pub(crate) view: View,
     pub(crate) transport: Weak<Transport>,
     pub(crate) health: Arc<Health>,
+    pub(crate) store: Weak<Store>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) slow: Arc<SlowLog>,
+    pub(crate) top: Arc<Top>,
+    pub(crate) options: NodeOptions,
+    pub(crate) past: Mutex<Past>,
     pub(crate) started: Instant,
     /// Where what takes a while is waited for.
     pub(crate) runtime: Handle,
@@ -229,6 +252,20 @@ impl Admin for Overview {
         });
     }
 
+    fn inquire(self: Arc<Self>, question: Bytes, done: Done) {
+        let Ok(question) = serde_json::from_slice(&question) else {
+            return done(Response::Rejected(Rejection::BadRequest(
+                Malformed::Garbage.to_string(),
+            )));
+        };
+        self.runtime.clone().spawn(async move {
+            let told = serde_json::to_vec(&self.ask_all::<serde_json::Value>(&question).await);
+            done(Response::Inquired(
+                told.expect("plain data always has a JSON form"),
+            ));
+        });
+    }
+
     fn audits(&self) -> Vec<AuditRow> {
         let barred = self.audits.barred();
         let ended = self.audits.ended().into_iter();
@@ -265,16 +302,19 @@ impl Admin for Overview {
     }
 
     fn nodes(&self) -> Vec<NodeRow> {
-        let ranges = self.known_ranges();
-        let count = |holds: &dyn Fn(&RangeDescriptor) -> bool| {
-            let held = ranges.iter().filter(|range| holds(range));
-            held.count() as u64
-        };
+        let (mut replicas, mut leads) = (BTreeMap::new(), BTreeMap::new());
+        for range in self.view.routes().descriptors() {
+            range
+                .replicas
+                .values()
+                .for_each(|home| *replicas.entry(*home).or_default() += 1);
+            *leads.entry(self.view.leader(range.group)).or_default() += 1;
+        }
         let row = |member: Member| NodeRow {
             id: member.node.0,
             live: self.is_live(member.node),
-            replicas: count(&|range| range.replica_on(member.node).is_some()),
-            leads: count(&|range| self.view.leader(range.group) == Some(member.node)),
+            replicas: replicas.get(&member.node).copied().unwrap_or_default(),
+            leads: leads.get(&Some(member.node)).copied().unwrap_or_default(),
             address: member.addresses.quic,
             version: member.version,
             labels: member.labels.into_iter().collect(),

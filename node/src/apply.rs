@@ -62,7 +62,7 @@ pub struct Machine {
 pub struct Watch {
     /// Counts and times.
     pub metrics: Arc<Metrics>,
-    /// Follows one write at a time.
+    /// Where the time of writes goes.
     pub trace: Arc<WriteTrace>,
     /// When keys expire.
     pub expiries: Arc<Expiries>,
@@ -183,7 +183,7 @@ impl Machine {
 
 impl StateMachine for Machine {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        let followed = self.watch.trace.committed(group, entries);
+        let since = std::time::Instant::now();
         let local = self
             .groups
             .get_mut(&group)
@@ -223,9 +223,7 @@ impl StateMachine for Machine {
             self.state.mark_applied(group, last.id);
         }
         local.heard(entries, self.now);
-        if followed {
-            self.watch.trace.applied();
-        }
+        self.watch.trace.applied(group, since);
         let applied = &self.watch.metrics.raft.applied_entries;
         applied.inc_by(entries.len() as u64);
     }
@@ -253,18 +251,17 @@ impl StateMachine for Machine {
     }
 
     fn clock(&self, group: GroupId) -> Stamp {
-        self.watch.trace.taken(group);
         self.groups.get(&group).map_or(Stamp(0), |local| local.clock)
     }
 
     fn tell_time(&mut self, now: Instant) {
         (self.now, self.wall_ahead) = (now, None);
+        self.watch.trace.turn();
     }
 
     fn stamp(&mut self, group: GroupId, wall: Stamp) -> Stamp {
         let (now, clock) = (self.now, &self.watch.expiries.wall);
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
-        self.watch.trace.taken(group);
         let local = self.groups.get(&group);
         local.map_or(wall, |local| {
             // A frozen range may have deadlines, though none is due.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use transport_quic::{LinkState, Transport};
 
 /// How long another node may take to answer what costs it nothing.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The other nodes that are linked to this one now.
 pub(crate) fn live_peers(transport: &Transport) -> BTreeSet<NodeId> {

@@ -24,8 +24,13 @@ pub mod pace;
 pub mod ranges;
 pub mod requests;
 pub mod service;
+pub mod slow;
 pub mod split;
 pub mod stages;
 pub mod start;
+pub mod top;
 pub mod trust;
 pub mod view;
+
+/// What the program was built from (`build.rs`).
+const COMMIT: &str = env!("BUILT_FROM");

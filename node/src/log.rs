@@ -2,6 +2,7 @@
 //! would stop the node. Lines go into a buffer, from which a thread of their own writes them; what does not fit is dropped and
 //! counted. Which lines there are is the business of `tracing`.
 
+use crate::options::values;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -10,6 +11,8 @@ use std::os::fd::AsFd;
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use store_redb::ExitReason;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::reload::Handle;
 
 /// Bytes of lines that may wait.
 const WAITING_BYTES_MAX: usize = 1 << 20;
@@ -17,6 +20,10 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 static LINES: OnceLock<Lines> = OnceLock::new();
+
+/// Which lines are written, and the way to change that.
+static LEVEL: Mutex<Option<(String, Reload)>> = Mutex::new(None);
+type Reload = Box<dyn Fn(EnvFilter) -> bool + Send>;
 
 /// Lines that wait.
 #[derive(Debug, Default)]
@@ -52,6 +59,45 @@ pub(crate) fn start() -> io::Result<()> {
     let lines = LINES.get_or_init(Lines::default);
     let thread = std::thread::Builder::new().name("log".to_owned());
     thread.spawn(move || lines.carry(Patient(out), tell)).map(drop)
+}
+
+/// From now on the level, which is this, can be changed.
+pub(crate) fn keep_level<S: 'static>(level: &str, handle: Handle<EnvFilter, S>) {
+    let reload = Box::new(move |filter| handle.reload(filter).is_ok());
+    *LEVEL.lock().unwrap_or_else(PoisonError::into_inner) = Some((level.to_owned(), reload));
+}
+
+/// As `log.level` is written; empty: whoever embeds the node logs in its own way.
+pub(crate) fn level() -> String {
+    let kept = LEVEL.lock().unwrap_or_else(PoisonError::into_inner);
+    kept.as_ref().map(|(level, _)| level.clone()).unwrap_or_default()
+}
+
+/// A level as `tracing` takes it. That panics on some texts that are not ASCII.
+pub(crate) fn checked_level(text: &str) -> Result<String, String> {
+    let level = values::log_filter(text)?;
+    match level.is_ascii() && EnvFilter::try_new(&level).is_ok() {
+        true => Ok(level),
+        false => Err(format!(
+            "`{text}` names no module: write it like info,transport_quic=debug"
+        )),
+    }
+}
+
+/// What is no level changes nothing.
+pub(crate) fn set_level(wanted: &str) {
+    let Ok(wanted) = &checked_level(wanted) else {
+        return;
+    };
+    let mut kept = LEVEL.lock().unwrap_or_else(PoisonError::into_inner);
+    if let (Some((level, reload)), Ok(filter)) = (&mut *kept, EnvFilter::try_new(wanted))
+        && level != wanted
+    {
+        tracing::info!(from = level, to = wanted, "the level of this log is changed");
+        if reload(filter) {
+            wanted.clone_into(level);
+        }
+    }
 }
 
 /// Lines dropped since the start.
@@ -178,6 +224,17 @@ mod tests {
     use super::*;
     use std::io::{BufRead, BufReader};
     use std::sync::Arc;
+
+    #[test]
+    fn what_tracing_would_not_take_is_no_level() {
+        assert_eq!(
+            checked_level(" warn, multiraft=debug").unwrap(),
+            "warn,multiraft=debug"
+        );
+        for text in [" \u{e9}=debug", "*=debug", "loud", ""] {
+            assert!(checked_level(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn no_line_is_lost_where_the_way_out_refuses_to_wait() {

@@ -1,5 +1,5 @@
 //! Every metric of one node, as handles resolved once: no label look-up, no macro and no registry at a call site.
-//! This is the only module that knows the metrics crate. It measures nothing itself and never blocks.
+//! With the files in `metrics/`, it is the only module that knows the metrics crate. It measures nothing itself and never blocks.
 
 use crate::audit::Verdict;
 use crate::split::halves::Indivisible;
@@ -75,6 +75,13 @@ const CODES: [&str; 7] = [
     "no_space",
 ];
 
+impl Code {
+    /// The value of the label.
+    pub fn name(self) -> &'static str {
+        CODES[self as usize]
+    }
+}
+
 /// The stages of a write on the node that leads, in order. Together they are the whole time from `submit` to answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
@@ -94,6 +101,23 @@ pub enum Stage {
 
 const STAGES: [&str; 6] = ["queue", "propose", "durable", "replicate", "apply", "answer"];
 
+impl Stage {
+    /// In their order.
+    pub const ALL: [Stage; 6] = [
+        Stage::Queue,
+        Stage::Propose,
+        Stage::Durable,
+        Stage::Replicate,
+        Stage::Apply,
+        Stage::Answer,
+    ];
+
+    /// The value of the label.
+    pub fn name(self) -> &'static str {
+        STAGES[self as usize]
+    }
+}
+
 /// Requests by door, kind and end.
 #[derive(Debug)]
 pub struct Requests {
@@ -107,6 +131,8 @@ pub struct Requests {
     pub resent: Counter,
     /// Answers that came after their request had been given up.
     pub late: Counter,
+    /// Requests that went into the slow log, at the index of `Op`.
+    pub slow: [Counter; 2],
 }
 
 impl Requests {
@@ -291,6 +317,8 @@ pub struct Peer {
     pub reconnects: Counter,
     /// Living links that were dialed anew.
     pub renewals: Counter,
+    /// The most entries that it lacks of a range that is led here.
+    pub lag: Gauge,
 }
 
 /// Certificates, and connections refused.
@@ -369,6 +397,8 @@ pub struct Metrics {
     pub tls: Tls,
     /// Lines of the log that nobody took in time.
     pub log_dropped: Counter,
+    pub(crate) cluster: cluster::Cluster,
+    pub(crate) own: cluster::Own,
 }
 
 impl Metrics {
@@ -389,6 +419,8 @@ impl Metrics {
             clock: maker.clock(),
             clients: maker.clients(),
             tls: maker.tls(),
+            cluster: maker.cluster(),
+            own: maker.own(),
             log_dropped: maker.counter(
                 "flotilla_log_lines_dropped_total",
                 "Lines of the log dropped because nobody read standard error.",
@@ -411,6 +443,16 @@ impl Metrics {
             .entry(node)
             .or_insert_with(|| self.peer_families.peer(node))
             .clone()
+    }
+
+    /// The series of all other peers end: a node that has left would be down for ever.
+    pub(crate) fn keep_peers(&self, is_kept: impl Fn(u64) -> bool) {
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        peers
+            .keys()
+            .filter(|node| !is_kept(**node))
+            .for_each(|node| self.peer_families.forget(*node));
+        peers.retain(|node, _| is_kept(*node));
     }
 
     /// Records how a health check ended.
@@ -450,9 +492,26 @@ struct PeerFamilies {
     bytes: IntCounterVec,
     reconnects: IntCounterVec,
     renewals: IntCounterVec,
+    lag: IntGaugeVec,
 }
 
 impl PeerFamilies {
+    /// An error says that a series is not there, which is what is wanted.
+    fn forget(&self, node: u64) {
+        let node = node.to_string();
+        let peer = [node.as_str()];
+        for gauges in [&self.connected, &self.queue_bytes, &self.lag] {
+            let _ = gauges.remove_label_values(&peer);
+        }
+        for counters in [&self.dropped, &self.reconnects, &self.renewals] {
+            let _ = counters.remove_label_values(&peer);
+        }
+        for direction in ["sent", "received"] {
+            let _ = self.bytes.remove_label_values(&[&node, direction]);
+        }
+        let _ = self.rtt.remove_label_values(&peer);
+    }
+
     fn peer(&self, node: u64) -> Peer {
         let node = node.to_string();
         let peer = [node.as_str()];
@@ -465,6 +524,7 @@ impl PeerFamilies {
             received_bytes: self.bytes.with_label_values(&[&node, "received"]),
             reconnects: self.reconnects.with_label_values(&peer),
             renewals: self.renewals.with_label_values(&peer),
+            lag: self.lag.with_label_values(&peer),
         }
     }
 }
@@ -519,6 +579,12 @@ impl Maker<'_> {
             &["version"],
         );
         build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
+        let commit = self.gauges(
+            "flotilla_commit_info",
+            "Always 1; the label names the commit that the program was built from.",
+            &["commit"],
+        );
+        commit.with_label_values(&[crate::COMMIT]).set(1);
         let node = self.gauges(
             "flotilla_node_info",
             "Always 1; the labels name the node.",
@@ -539,7 +605,13 @@ impl Maker<'_> {
             "From hand-over by the gateway until its answer.",
             "op",
         );
+        let slow = self.counters(
+            "flotilla_slow_requests_total",
+            "Requests that took longer than log.slow. One that was sent on counts on both nodes.",
+            &["op"],
+        );
         Requests {
+            slow: OPS.map(|op| slow.with_label_values(&[op])),
             total: APIS.map(|api| OPS.map(|op| CODES.map(|code| total.with_label_values(&[api, op, code])))),
             duration: OPS.map(|op| duration.with_label_values(&[op])),
             inflight: self.gauge("flotilla_requests_inflight", "Requests not yet answered."),
@@ -561,8 +633,7 @@ impl Maker<'_> {
     fn stages(&self) -> Stages {
         let seconds = self.histograms(
             "flotilla_write_stage_seconds",
-            "Where the time of a write goes on the node that leads; the stages add up to the whole. Sampled: one write \
-             is followed at a time.",
+            "Where the time of a write goes on the node that leads; the stages add up to the whole. Of one write in 16.",
             "stage",
         );
         Stages {
@@ -818,6 +889,11 @@ impl Maker<'_> {
                 "Living links that were dialed anew, for new certificates or for their age.",
                 peer,
             ),
+            lag: self.gauges(
+                "flotilla_peer_lag_entries",
+                "The most committed entries that the peer lacks of a range that is led here and written to. Looked at every 5 s.",
+                peer,
+            ),
         }
     }
 }
@@ -837,8 +913,10 @@ fn count_buckets() -> Vec<f64> {
     prometheus::exponential_buckets(1.0, 2.0, 13).expect("a positive start, a factor above 1, some buckets")
 }
 
+pub(crate) mod cluster;
 #[cfg(test)]
 mod page;
+pub(crate) mod tally;
 pub(crate) mod turns;
 
 #[cfg(test)]
@@ -873,6 +951,9 @@ mod tests {
         let text = String::from_utf8(metrics.render()).expect("text");
         let series = text.lines().filter(|line| !line.starts_with('#')).count();
         assert!(series <= 1_500, "{series} series");
+        metrics.keep_peers(|node| node != 7);
+        let text = String::from_utf8(metrics.render()).expect("text");
+        assert!(!text.contains("peer=\"7\"") && text.contains("peer=\"8\""));
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub use table::{OptionSpec, Scope, TABLE};
 use crate::exit::{Code, Failure};
 use bytes::Bytes;
 use multiraft::NodeId;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -68,6 +69,41 @@ pub struct NodeOptions {
     pub network: NetworkOptions,
     /// Logging.
     pub log: LogOptions,
+    /// Who gets the page.
+    pub page: PageAccess,
+    /// Every option as it was said, for operators to look at.
+    pub settings: Vec<Setting>,
+}
+
+/// An option as it was said. Sent as JSON, so fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Setting {
+    /// As in the TOML file.
+    pub key: String,
+    /// Never a secret.
+    pub value: String,
+    /// Where it was said.
+    pub origin: String,
+}
+
+impl Setting {
+    /// Whether anybody said it.
+    pub fn is_set(&self) -> bool {
+        self.origin != Origin::Default.to_string()
+    }
+}
+
+/// Who gets the page at the HTTP port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PageAccess {
+    /// Browsers on the node's machine.
+    #[default]
+    Loopback,
+    /// Whoever reaches the port.
+    Any,
+    /// Nobody.
+    None,
 }
 
 /// Addresses to listen on.
@@ -189,6 +225,10 @@ pub struct LogOptions {
     pub level: String,
     /// How lines look.
     pub format: LogFormat,
+    /// Requests that take so long are slow; zero: none is.
+    pub slow: Duration,
+    /// Lines about slow requests show their keys.
+    pub keys: bool,
 }
 
 /// How log lines look.
@@ -220,6 +260,16 @@ impl NodeOptions {
         boundaries(self.ranges, &self.split_keys).expect("options are checked when they are made")
     }
 
+    /// Notes how an option was said.
+    pub(crate) fn note(&mut self, key: &str, value: impl ToString, origin: impl ToString) {
+        self.settings.retain(|setting| setting.key != key);
+        self.settings.push(Setting {
+            key: key.to_owned(),
+            value: value.to_string(),
+            origin: origin.to_string(),
+        });
+    }
+
     /// Before any layer: only a place for the defaults to be written to.
     fn blank() -> NodeOptions {
         let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -248,6 +298,8 @@ impl NodeOptions {
             raft: RaftTiming::default(),
             network: NetworkOptions::default(),
             log: LogOptions::default(),
+            page: PageAccess::default(),
+            settings: Vec::new(),
         }
     }
 }
@@ -398,10 +450,14 @@ pub fn resolve_shared(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
     let (mut options, origins) = layered(layers, |spec| spec.scope == Scope::Any)?;
     if origins["resp.allow_flush"] == Origin::Default {
         options.resp.allow_flush = true;
+        options.note("resp.allow_flush", true, DEV);
     }
     check_shared(&options, &origins)?;
     Ok(options)
 }
+
+/// The origin of what `flotilla dev` sets by itself.
+pub(crate) const DEV: &str = "flotilla dev";
 
 type Origins = BTreeMap<&'static str, Origin>;
 
@@ -414,8 +470,16 @@ fn layered(
     for spec in TABLE.iter().filter(|spec| !spec.default.is_empty()) {
         (spec.set)(&mut options, spec.default).expect("defaults are valid");
     }
+    let all = TABLE.iter().filter(|spec| wanted(spec));
+    all.for_each(|spec| options.note(spec.key, spec.default, Origin::Default));
     for said in said(layers, wanted)? {
         (said.spec.set)(&mut options, &said.text).map_err(|problem| bad_value(&said, problem))?;
+        let shown = match said.spec.key {
+            _ if said.spec.is_secret() => "(secret)",
+            "split_keys" => "(keys)", // they would stand in the metrics and the log
+            _ => &said.text,
+        };
+        options.note(said.spec.key, shown, &said.origin);
         origins.insert(said.spec.key, said.origin);
     }
     Ok((options, origins))

@@ -19,6 +19,7 @@ mod keeper;
 pub mod limits;
 mod open;
 mod parcels;
+mod timing;
 mod wire;
 
 pub use forward::{Call, CallFailed, Done, Reply};
@@ -26,7 +27,8 @@ pub use forward::{Call, CallFailed, Done, Reply};
 use crate::kv::Failure;
 use crate::kv::answer::{failed, is_wrong_range};
 use crate::metrics::{Api, Code, Metrics, Op};
-use crate::service::{Kind, RangeRoute, Request, Service, Target};
+use crate::service::{Kind, RangeRoute, Request, Service, Source, Target};
+use crate::slow::SlowLog;
 use crate::stages::WriteTrace;
 use crate::view::{Routes, View};
 use bytes::Bytes;
@@ -39,6 +41,7 @@ use parcels::{Arriving, Parcels};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use timing::Way;
 use wire::{Beginning, CallResult, Item};
 
 /// Puts an event into the inbox of the worker that owns its group.
@@ -65,6 +68,8 @@ pub struct Wiring {
     pub call: Call,
     /// Counts what happens here.
     pub metrics: Arc<Metrics>,
+    /// Takes what was slow.
+    pub slow: Arc<SlowLog>,
     /// Each worker's trace of writes.
     pub traces: Vec<Arc<WriteTrace>>,
     /// Which worker owns a group.
@@ -90,6 +95,7 @@ struct Shared {
     keeper: Keeper,
     push: Push,
     metrics: Arc<Metrics>,
+    slow: Arc<SlowLog>,
     traces: Vec<Arc<WriteTrace>>,
     worker_of: WorkerOf,
     now: Now,
@@ -123,6 +129,7 @@ impl Requests {
             keeper: Keeper::default(),
             push: wiring.push,
             metrics: wiring.metrics,
+            slow: wiring.slow,
             traces: wiring.traces,
             worker_of: wiring.worker_of,
             now: wiring.now,
@@ -166,11 +173,7 @@ impl Requests {
         let Ok(item) = wire::decode_request(request) else {
             return reply(Bytes::new());
         };
-        let trace = self.shared.trace(item.group);
-        let followed = item.kind == Kind::Write && trace.begin(item.group, &item.payload);
-        let trace = followed.then(|| trace.clone());
-        let what = (item.group, op_of(item.kind));
-        let ticket = Arrived::ticket(self.shared.clone(), what, trace, reply);
+        let ticket = Arrived::ticket(self.shared.clone(), &item, reply);
         let event = event(item.group, item.kind, item.payload, ticket);
         (self.shared.push)(item.group, event);
     }
@@ -205,7 +208,11 @@ struct Door {
 
 impl Service for Door {
     fn submit(&self, request: Request, ticket: Ticket) {
-        self.shared.submit(self.api, request, ticket);
+        self.submit_for(Source::default(), request, ticket);
+    }
+
+    fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
+        self.shared.submit(self.api, source, request, ticket);
     }
 
     fn group_of(&self, key: &[u8]) -> GroupId {
@@ -244,7 +251,9 @@ impl AnswerSink for Shared {
                 self.deliver(open, outcome);
             }
             Outcome::Unknown if open.request.kind == Kind::Read => {
-                self.view.routes().forget_leader(open.group, self.place_of(&open));
+                self.view
+                    .routes()
+                    .forget_leader(open.group, self.node_at(open.place));
                 self.wait_and_retry(open, Refusal::NotLeader(None));
             }
             Outcome::Unknown => self.deliver(open, outcome),
@@ -258,7 +267,7 @@ impl AnswerSink for Shared {
 }
 
 impl Shared {
-    fn submit(&self, api: Api, request: Request, ticket: Ticket) {
+    fn submit(&self, api: Api, source: Source, request: Request, ticket: Ticket) {
         let submitted = (self.now)();
         let deadline = submitted + request.timeout;
         self.begin(Open {
@@ -268,11 +277,12 @@ impl Shared {
             moves: 0,
             ticket,
             api,
+            source,
             submitted,
+            dispatched: submitted,
             deadline,
             refusals: 0,
             place: Place::Here,
-            followed: false,
         });
     }
 
@@ -304,6 +314,12 @@ impl Shared {
         }
     }
 
+    fn dispatch_again(&self, mut open: Open) {
+        self.metrics.requests.resent.inc();
+        open.dispatched = (self.now)();
+        self.dispatch(open);
+    }
+
     /// The known leader; without one, this node's own replica and then the others in turn. A range that was merged away is in no route
     /// any more: what is left to do for it, only its replicas find.
     fn choose(&self, routes: &Routes, open: &Open) -> Option<NodeId> {
@@ -320,7 +336,6 @@ impl Shared {
         open.place = Place::Here;
         let (group, kind) = (open.group, open.request.kind);
         let payload = open.request.payload.clone();
-        open.followed = kind == Kind::Write && self.trace(group).begin(group, &payload);
         match self.table.insert(open) {
             Ok(number) => (self.push)(group, event(group, kind, payload, self.ticket(number))),
             Err(open) => self.refuse(*open, Refusal::Overloaded),
@@ -388,7 +403,7 @@ impl Shared {
     }
 
     fn learn_leader(&self, open: &Open) {
-        let leader = self.place_of(open);
+        let leader = self.node_at(open.place);
         let routes = self.view.routes();
         if routes.leader(open.group) != Some(leader) {
             routes.learn_leader(open.group, Some(leader));
@@ -404,22 +419,19 @@ impl Shared {
         let routes = self.view.routes();
         let is_news = routes.of_key(key) != Some((open.group, open.generation));
         if let Some(parts) = divide::divide(&open.request, &routes) {
-            self.unfollow(&mut open);
             self.metrics.requests.resent.inc();
             return divide::submit(self, open, parts);
         }
         open.moves += 1;
         if is_news && open.moves <= MOVES_AT_ONCE_MAX {
-            self.unfollow(&mut open);
-            self.metrics.requests.resent.inc();
-            return self.dispatch(open);
+            return self.dispatch_again(open);
         }
         self.wait_and_retry(open, Refusal::NotLeader(None));
     }
 
     /// The node that has, or had, the request.
-    fn place_of(&self, open: &Open) -> NodeId {
-        match open.place {
+    fn node_at(&self, place: Place) -> NodeId {
+        match place {
             Place::Here | Place::Waiting(_) => self.node,
             Place::At(node) => node,
         }
@@ -427,7 +439,7 @@ impl Shared {
 
     /// Nothing was proposed: it may be sent again, at once if the refusal names a new leader.
     fn refused(&self, mut open: Open, refusal: Refusal) {
-        let asked = self.place_of(&open);
+        let asked = self.node_at(open.place);
         let routes = self.view.routes();
         if refusal == Refusal::NoSuchGroup && matches!(open.request.target, Target::Key(_)) {
             self.view.miss();
@@ -436,10 +448,8 @@ impl Shared {
             Refusal::NotLeader(Some(leader)) if leader != asked => {
                 routes.learn_leader(open.group, Some(leader));
                 if open.refusals == 0 {
-                    self.unfollow(&mut open);
                     open.refusals = 1;
-                    self.metrics.requests.resent.inc();
-                    return self.dispatch(open);
+                    return self.dispatch_again(open);
                 }
             }
             Refusal::Overloaded
@@ -455,7 +465,6 @@ impl Shared {
     }
 
     fn wait_and_retry(&self, mut open: Open, refusal: Refusal) {
-        self.unfollow(&mut open);
         open.refusals += 1;
         open.place = Place::Waiting(refusal);
         let when = (self.now)() + backoff(open.refusals);
@@ -472,16 +481,14 @@ impl Shared {
     /// cannot, for it may have taken them: they are unknown if it does not answer soon.
     fn recall(&self, group: GroupId, leader: NodeId) {
         for open in self.table.recall(group, leader, (self.now)() + DEPOSED_PATIENCE) {
-            self.metrics.requests.resent.inc();
-            self.dispatch(open);
+            self.dispatch_again(open);
         }
     }
 
     /// The wait of a refused request is over. It may have been given up meanwhile.
     fn send_again(&self, number: u64) {
         if let Some(open) = self.table.take(number) {
-            self.metrics.requests.resent.inc();
-            self.dispatch(open);
+            self.dispatch_again(open);
         }
     }
 
@@ -512,27 +519,24 @@ impl Shared {
         self.deliver(open, Outcome::Refused(refusal));
     }
 
-    fn deliver(&self, mut open: Open, outcome: Outcome) {
-        if open.followed && matches!(outcome, Outcome::Answered(_)) {
-            self.trace(open.group).finish(&self.metrics.stages);
-            open.followed = false;
-        }
-        self.unfollow(&mut open);
-        let requests = &self.metrics.requests;
-        requests.inflight.dec();
-        let took = (self.now)() - open.submitted;
-        requests.finished(open.api, op_of(open.request.kind), code_of(&outcome), took);
+    fn deliver(&self, open: Open, outcome: Outcome) {
+        self.metrics.requests.inflight.dec();
+        let way = Way {
+            api: open.api,
+            source: &open.source,
+            kind: open.request.kind,
+            payload: &open.request.payload,
+            group: open.group,
+            submitted: open.submitted,
+            dispatched: open.dispatched,
+            place: open.place,
+        };
+        self.note_end(&way, &outcome);
         open.ticket.answer(outcome);
     }
 
     fn trace(&self, group: GroupId) -> &Arc<WriteTrace> {
         &self.traces[(self.worker_of)(group)]
-    }
-
-    fn unfollow(&self, open: &mut Open) {
-        if std::mem::take(&mut open.followed) {
-            self.trace(open.group).abandon();
-        }
     }
 }
 

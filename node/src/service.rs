@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -39,6 +40,29 @@ pub struct Request {
     pub timeout: Duration,
 }
 
+/// A client, for whoever names it to an operator.
+pub trait Caller: Send + Sync {
+    /// Where it called from.
+    fn address(&self) -> SocketAddr;
+    /// What it or its certificate calls it; may be empty.
+    fn name(&self) -> String;
+}
+
+/// What a request is part of, for the slow log. It changes nothing of what is done.
+#[derive(Clone, Default)]
+pub struct Source {
+    /// As the client's protocol names it.
+    pub command: &'static str,
+    /// None: no client of this node.
+    pub client: Option<Arc<dyn Caller>>,
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.command)
+    }
+}
+
 /// A range as routing sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeRoute {
@@ -54,6 +78,11 @@ pub struct RangeRoute {
 pub trait Service: Send + Sync {
     /// Hands over a request; the ticket is answered exactly once with kv's encoded answer, a refusal or `Unknown`.
     fn submit(&self, request: Request, ticket: Ticket);
+    /// The same for a client's command.
+    fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
+        let _ = source;
+        self.submit(request, ticket);
+    }
     /// The group that serves this user key, as far as is known now. Use it to batch keys of one command by group.
     fn group_of(&self, key: &[u8]) -> GroupId;
     /// All ranges in key order, as far as is known now; together they hold every key.

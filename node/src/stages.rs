@@ -1,232 +1,225 @@
-//! Follows one write at a time through its stages on the node that leads, and records where its time went.
-//! Costs a relaxed load for every write that is not followed. Changes nothing: a lost mark loses one sample.
+//! Where the time of a write went on the node that leads. A worker notes when its turns begin, which writes each batch holds, when
+//! that is durable, and when groups apply; whoever has the answer may ask afterwards. So it need not be known beforehand which write
+//! will be slow. Changes nothing.
 //!
 //! The payload is not copied between `submit` and `apply`, so its address in memory identifies the write.
 
-use crate::metrics::{Stage, Stages};
+use crate::metrics::Stage;
 use bytes::Bytes;
-use multiraft::{BatchId, Entry, GroupId, GroupWrite, Payload};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use multiraft::{BatchId, GroupId, GroupWrite, Payload};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Points in time between the stages, in the order in which they pass.
-#[derive(Clone, Copy)]
-enum Mark {
-    Arrived,
-    Taken,
-    Submitted,
-    Durable,
-    Committed,
-    Applied,
-}
+/// So many are remembered: a second or so at full speed, and far longer where writes are slow.
+const BATCHES: usize = 1 << 13;
+const WRITES: usize = 1 << 17;
+/// Answers leave in the turn that applies them.
+const APPLIES: usize = 1 << 10;
+/// A write is looked for among so many: when a stall ends, all of them are.
+const SEARCHED: usize = 1 << 12;
+/// The stages of one write in so many go into the metrics.
+const SAMPLED: u32 = 16;
 
-/// How many marks a write passes before it is answered.
-const MARKS: usize = 6;
-
-/// One followed write. `address` is 0 while none is.
+/// What one worker did lately.
+#[derive(Default)]
 pub struct WriteTrace {
-    origin: Instant,
-    address: AtomicUsize,
-    group: AtomicU64,
-    batch: AtomicU64,
-    marks: [AtomicU64; MARKS],
+    past: Mutex<Past>,
+    answered: AtomicU32,
 }
 
-/// No batch: ids start at 0 and grow by one.
-const NO_BATCH: u64 = u64::MAX;
+#[derive(Default)]
+struct Past {
+    /// When the last turn began.
+    turn: Option<Instant>,
+    batches: VecDeque<Batch>,
+    /// Addresses of the batches' payloads, in their order, and how many came before these.
+    writes: VecDeque<usize>,
+    forgotten: usize,
+    /// When the last batch that is forgotten was handed over.
+    horizon: Option<Instant>,
+    /// A group applied entries from then to then.
+    applies: VecDeque<(GroupId, Instant, Instant)>,
+}
 
-impl Default for WriteTrace {
-    fn default() -> WriteTrace {
-        WriteTrace {
-            origin: Instant::now(),
-            address: AtomicUsize::new(0),
-            group: AtomicU64::new(0),
-            batch: AtomicU64::new(NO_BATCH),
-            marks: [const { AtomicU64::new(0) }; MARKS],
-        }
-    }
+struct Batch {
+    id: BatchId,
+    /// How many writes came before its own.
+    first: usize,
+    taken: Instant,
+    handed: Instant,
+    durable: Option<Instant>,
 }
 
 impl WriteTrace {
-    /// Starts to follow this write, unless another is being followed. The caller must then `finish` or `abandon`.
-    pub fn begin(&self, group: GroupId, payload: &Bytes) -> bool {
-        let address = payload.as_ptr() as usize;
-        if payload.is_empty() || self.address.load(Ordering::Relaxed) != 0 {
-            return false;
-        }
-        // 1 is no address of a payload: marks of the write before must not match while the fields change.
-        let claimed = self
-            .address
-            .compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed);
-        if claimed.is_err() {
-            return false;
-        }
-        self.group.store(group.0, Ordering::Relaxed);
-        self.batch.store(NO_BATCH, Ordering::Relaxed);
-        for mark in &self.marks {
-            mark.store(0, Ordering::Relaxed);
-        }
-        self.mark(Mark::Arrived);
-        self.address.store(address, Ordering::Release);
-        true
-    }
-
-    /// A worker's turn looks at this group's proposals.
-    pub fn taken(&self, group: GroupId) {
-        if self.follows(group) {
-            self.mark(Mark::Taken);
-        }
+    /// The worker begins a turn.
+    pub fn turn(&self) {
+        self.past().turn = Some(Instant::now());
     }
 
     /// The worker hands this batch to the disk.
-    pub fn handed(&self, batch: BatchId, writes: &[GroupWrite]) {
-        let address = self.address.load(Ordering::Acquire);
-        if address <= 1 || self.batch.load(Ordering::Relaxed) != NO_BATCH {
-            return;
+    pub fn handed(&self, id: BatchId, writes: &[GroupWrite]) {
+        let (mut past, handed) = (self.past(), Instant::now());
+        let batch = Batch {
+            id,
+            first: past.forgotten + past.writes.len(),
+            taken: past.turn.unwrap_or(handed),
+            handed,
+            durable: None,
+        };
+        past.batches.push_back(batch);
+        for entry in writes.iter().flat_map(|write| write.entries.iter()) {
+            if let Payload::Command(_, payload) = &entry.payload {
+                past.writes.push_back(payload.as_ptr() as usize);
+            }
         }
-        let group = self.group.load(Ordering::Relaxed);
-        let write = writes.iter().find(|write| write.group.0 == group);
-        if write.is_some_and(|write| holds(&write.entries, address)) {
-            self.batch.store(batch.0, Ordering::Relaxed);
-            self.mark(Mark::Submitted);
+        while past.batches.len() > BATCHES || past.writes.len() > WRITES {
+            past.forget_oldest();
         }
     }
 
     /// This batch is durable here.
-    pub fn durable(&self, batch: BatchId) {
-        if self.address.load(Ordering::Acquire) > 1 && self.batch.load(Ordering::Relaxed) == batch.0 {
-            self.mark(Mark::Durable);
+    pub fn durable(&self, id: BatchId) {
+        let mut past = self.past();
+        if let Ok(at) = past.batches.binary_search_by_key(&id.0, |batch| batch.id.0) {
+            past.batches[at].durable = Some(Instant::now());
         }
     }
 
-    /// These entries are about to be applied; true when the followed write is among them.
-    pub fn committed(&self, group: GroupId, entries: &[Entry]) -> bool {
-        let found = self.follows(group) && holds(entries, self.address.load(Ordering::Acquire));
-        if found {
-            self.mark(Mark::Committed);
+    /// The group has applied entries since then.
+    pub fn applied(&self, group: GroupId, since: Instant) {
+        let mut past = self.past();
+        if past.applies.len() == APPLIES {
+            past.applies.pop_front();
         }
-        found
+        past.applies.push_back((group, since, Instant::now()));
     }
 
-    /// The entries that `committed` said hold the write are applied.
-    pub fn applied(&self) {
-        self.mark(Mark::Applied);
+    /// Whether the stages of a write that is answered now should go into the metrics.
+    pub fn is_sampled(&self) -> bool {
+        let answered = self.answered.fetch_add(1, Ordering::Relaxed);
+        answered.is_multiple_of(SAMPLED)
     }
 
-    /// The write was answered: records its stages, if it passed them all.
-    pub fn finish(&self, stages: &Stages) {
-        let answered = self.now();
-        let at = |mark: Mark| self.marks[mark as usize].load(Ordering::Relaxed);
-        if self.marks.iter().all(|mark| mark.load(Ordering::Relaxed) != 0) {
-            let steps = [
-                (Stage::Queue, at(Mark::Arrived), at(Mark::Taken)),
-                (Stage::Propose, at(Mark::Taken), at(Mark::Submitted)),
-                (Stage::Durable, at(Mark::Submitted), at(Mark::Durable)),
-                (Stage::Replicate, at(Mark::Durable), at(Mark::Committed)),
-                (Stage::Apply, at(Mark::Committed), at(Mark::Applied)),
-                (Stage::Answer, at(Mark::Applied), answered),
-            ];
-            for (stage, from, to) in steps {
-                stages.observe(stage, Duration::from_nanos(to.saturating_sub(from)));
+    /// The stages of a write that came to the worker then and ends now, up to the one that it is in; they add up to the whole. None at
+    /// all: that is not known.
+    pub fn stages(
+        &self,
+        (group, payload): (GroupId, &Bytes),
+        came: Instant,
+        is_answered: bool,
+    ) -> Vec<(Stage, Duration)> {
+        let (past, now) = (self.past(), Instant::now());
+        let batch = match past.batch_of(payload.as_ptr() as usize, came) {
+            Ok(batch) => Some(batch),
+            Err(later) if is_answered || later > SEARCHED || past.horizon >= Some(came) => return Vec::new(),
+            Err(_) => None,
+        };
+        let applied = past
+            .applies
+            .iter()
+            .rev()
+            .take_while(|_| is_answered)
+            .find(|apply| apply.0 == group);
+        let ends = [
+            batch.map(|batch| batch.taken),
+            batch.map(|batch| batch.handed),
+            batch.and_then(|batch| batch.durable),
+            applied.map(|apply| apply.1),
+            applied.map(|apply| apply.2),
+            None,
+        ];
+        let (mut stages, mut from) = (Vec::with_capacity(ends.len()), came);
+        for (stage, end) in Stage::ALL.into_iter().zip(ends) {
+            let to = end.unwrap_or(now).max(from);
+            stages.push((stage, to - from));
+            from = to;
+            if end.is_none() {
+                break;
             }
         }
-        self.abandon();
+        stages
     }
 
-    /// The write was refused or given up: nothing to record.
-    pub fn abandon(&self) {
-        self.address.store(0, Ordering::Release);
-    }
-
-    fn follows(&self, group: GroupId) -> bool {
-        self.address.load(Ordering::Acquire) > 1 && self.group.load(Ordering::Relaxed) == group.0
-    }
-
-    /// The first time counts.
-    fn mark(&self, mark: Mark) {
-        let slot = &self.marks[mark as usize];
-        let _ = slot.compare_exchange(0, self.now(), Ordering::Relaxed, Ordering::Relaxed);
-    }
-
-    /// Never 0.
-    fn now(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).map_or(u64::MAX, |nanos| nanos.max(1))
+    fn past(&self) -> MutexGuard<'_, Past> {
+        self.past.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn holds(entries: &[Entry], address: usize) -> bool {
-    entries.iter().any(|entry| match &entry.payload {
-        Payload::Command(_, bytes) => bytes.as_ptr() as usize == address,
-        Payload::Noop(_) | Payload::Membership(_) => false,
-    })
+impl Past {
+    /// An earlier write may have had the same address, but none since this one came. The error: how many were handed over since.
+    fn batch_of(&self, address: usize, came: Instant) -> Result<&Batch, usize> {
+        let since = self.batches.partition_point(|batch| batch.handed < came);
+        let first = self.batches.get(since).ok_or(0_usize)?.first;
+        let later = self.writes.range(first - self.forgotten..);
+        let found = later.clone().take(SEARCHED).position(|write| *write == address);
+        let number = first + found.ok_or(later.len())?;
+        let after = self.batches.partition_point(|batch| batch.first <= number);
+        Ok(&self.batches[after - 1])
+    }
+
+    fn forget_oldest(&mut self) {
+        self.horizon = self.batches.pop_front().map(|batch| batch.handed);
+        let next = self.batches.front().map(|batch| batch.first - self.forgotten);
+        self.forgotten += self.writes.drain(..next.unwrap_or(self.writes.len())).count();
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{Identity, Metrics};
-    use multiraft::{EntryId, Index, Life, ReplicaId, Stamp, WriteId};
+    use multiraft::{Entry, EntryId, Index, Life, ReplicaId, Stamp, WriteId};
 
-    fn entry(payload: &Bytes) -> Entry {
-        Entry {
+    const GROUP: GroupId = GroupId(2);
+
+    fn write(payload: &Bytes) -> [GroupWrite; 1] {
+        let entry = Entry {
             id: EntryId::new(1, 1),
             payload: Payload::Command(Stamp(0), payload.clone()),
-        }
-    }
-
-    fn write(group: GroupId, payload: &Bytes) -> GroupWrite {
-        GroupWrite {
-            group,
+        };
+        [GroupWrite {
+            group: GROUP,
             replica: ReplicaId(1),
             life: Life(1),
             write: WriteId(1),
             hard_state: None,
-            entries: vec![entry(payload)].into(),
+            entries: vec![entry].into(),
             commit: Index(0),
-        }
-    }
-
-    fn samples(metrics: &Metrics, stage: &str) -> bool {
-        let text = String::from_utf8(metrics.render()).expect("text");
-        text.contains(&format!(
-            "flotilla_write_stage_seconds_count{{stage=\"{stage}\"}} 1"
-        ))
+        }]
     }
 
     #[test]
-    fn one_write_is_followed_from_submit_to_answer() {
-        let metrics = Metrics::new(&Identity {
-            cluster: "c".into(),
-            node: 1,
-        });
-        let (trace, group) = (WriteTrace::default(), GroupId(2));
-        let (mine, other) = (Bytes::from(vec![1]), Bytes::from(vec![1]));
-        assert!(trace.begin(group, &mine));
-        assert!(!trace.begin(group, &other), "one at a time");
-        trace.taken(group);
-        trace.handed(BatchId(4), &[write(group, &other)]);
-        trace.durable(BatchId(4));
-        trace.handed(BatchId(5), &[write(group, &mine)]);
-        trace.durable(BatchId(5));
-        assert!(!trace.committed(group, &[entry(&other)]));
-        assert!(trace.committed(group, &[entry(&mine)]));
-        trace.applied();
-        trace.finish(&metrics.stages);
-        assert!(STAGE_NAMES.iter().all(|stage| samples(&metrics, stage)));
-        assert!(trace.begin(group, &other), "free again");
+    fn a_write_is_in_the_stage_that_its_own_batch_has_come_to() {
+        let (trace, mine, other) = (WriteTrace::default(), Bytes::from(vec![1]), Bytes::from(vec![1]));
+        let came = Instant::now();
+        let stages = |is_answered| trace.stages((GROUP, &mine), came, is_answered);
+        let last = || stages(false).last().map(|(stage, _)| *stage);
+        trace.handed(BatchId(4), &write(&other));
+        trace.handed(BatchId(5), &[]);
+        assert_eq!(last(), Some(Stage::Queue));
+        trace.turn();
+        trace.handed(BatchId(6), &write(&mine));
+        trace.handed(BatchId(7), &[]);
+        [4, 5].into_iter().for_each(|id| trace.durable(BatchId(id)));
+        assert_eq!(last(), Some(Stage::Durable));
+        trace.durable(BatchId(6));
+        trace.applied(GROUP, Instant::now());
+        assert_eq!(last(), Some(Stage::Replicate), "other entries were applied");
+        let least = came.elapsed();
+        let (names, times): (Vec<Stage>, Vec<Duration>) = stages(true).into_iter().unzip();
+        assert_eq!(names, Stage::ALL);
+        assert!((least..=came.elapsed()).contains(&times.iter().sum::<Duration>()));
     }
 
-    const STAGE_NAMES: [&str; 6] = ["queue", "propose", "durable", "replicate", "apply", "answer"];
-
     #[test]
-    fn a_write_that_missed_a_mark_records_nothing() {
-        let metrics = Metrics::new(&Identity {
-            cluster: "c".into(),
-            node: 1,
-        });
-        let trace = WriteTrace::default();
-        assert!(trace.begin(GroupId(2), &Bytes::from(vec![1])));
-        trace.finish(&metrics.stages);
-        assert!(!STAGE_NAMES.iter().any(|stage| samples(&metrics, stage)));
+    fn nothing_is_said_of_a_write_that_is_forgotten() {
+        let (trace, mine, other) = (WriteTrace::default(), Bytes::from(vec![1]), Bytes::from(vec![1]));
+        let came = Instant::now();
+        trace.handed(BatchId(0), &write(&mine));
+        (1..=BATCHES as u64).for_each(|id| trace.handed(BatchId(id), &write(&other)));
+        assert_eq!(trace.stages((GROUP, &mine), came, false), []);
+        assert_eq!(trace.stages((GROUP, &other), came, false).len(), 3);
+        assert_eq!(trace.past().writes.len(), BATCHES);
     }
 }

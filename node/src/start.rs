@@ -3,10 +3,11 @@
 mod certificates;
 mod dev;
 pub(crate) mod disk;
-mod memory;
+pub(crate) mod memory;
 mod node;
 mod open_files;
 mod ports;
+mod progress;
 mod runtime;
 mod signals;
 mod sinks;
@@ -40,6 +41,7 @@ const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 /// Runs one node until SIGINT or SIGTERM, then stops it cleanly. A second signal ends the process at once.
 pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     start_logging(&options.log)?;
+    introduce(&options);
     options.resp.connections_max = open_files::room_for_clients(options.resp.connections_max, 1);
     let signals = Signals::listen_for_reloads_too()?;
     let plan = Plan {
@@ -68,7 +70,6 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
         }
     };
     tracing::info!(node = id.0, "stopping; a second signal ends the process at once");
-    node.drain();
     node.leave();
     ended
 }
@@ -96,13 +97,37 @@ fn start_logging(options: &LogOptions) -> Result<(), Failure> {
         .log_internal_errors(false) // they would go to stderr, too, and a log that is full must not end the node
         .with_writer(|| log::Writer);
     // An embedder that logs already keeps its own way of doing so.
-    let _ = match options.format {
-        LogFormat::Text => lines.try_init(),
-        LogFormat::Json => lines.json().try_init(),
-    };
+    match options.format {
+        LogFormat::Text => {
+            let lines = lines.with_filter_reloading();
+            let handle = lines.reload_handle();
+            lines
+                .try_init()
+                .iter()
+                .for_each(|()| log::keep_level(&options.level, handle.clone()));
+        }
+        LogFormat::Json => {
+            let lines = lines.json().with_filter_reloading();
+            let handle = lines.reload_handle();
+            lines
+                .try_init()
+                .iter()
+                .for_each(|()| log::keep_level(&options.level, handle.clone()));
+        }
+    }
     let strangers = environment::strangers(std::env::vars_os());
     strangers.iter().for_each(|why| tracing::warn!("{why}"));
     Ok(())
+}
+
+/// The first line of the log: what runs, and with which options other than the defaults.
+fn introduce(options: &NodeOptions) {
+    let set = options.settings.iter().filter(|setting| setting.is_set());
+    let set: Vec<String> = set
+        .map(|setting| format!("{}={}", setting.key, setting.value))
+        .collect();
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), crate::COMMIT);
+    tracing::info!(version, commit, options = set.join(" "), "flotilla starts");
 }
 
 fn credentials(certs: &CertOptions, id: NodeId) -> Result<Credentials, Failure> {

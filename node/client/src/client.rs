@@ -342,6 +342,16 @@ impl Client {
         .await
     }
 
+    /// Has the connected node put a question to all nodes, in their words; their answers.
+    pub async fn inquire(&self, question: &[u8]) -> Result<Vec<u8>, Error> {
+        let question = Slice(question);
+        self.call(Request::Inquire { question }, |_, response| match response {
+            Response::Inquired(told) => Ok(told),
+            other => unexpected(&other),
+        })
+        .await
+    }
+
     /// Gives the meta group an operator's order, in the words of the nodes; its answer.
     pub async fn order(&self, command: &[u8]) -> Result<Bytes, Error> {
         let command = Slice(command);

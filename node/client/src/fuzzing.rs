@@ -103,6 +103,9 @@ pub fn call_seeds() -> Vec<Vec<u8>> {
         Request::MetaOrder {
             command: Slice(b"\x03\x05"),
         },
+        Request::Inquire {
+            question: Slice(br#"{"ask":"top"}"#),
+        },
     ];
     let seed = |request| {
         let mut frame = BytesMut::new();

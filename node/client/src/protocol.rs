@@ -163,6 +163,11 @@ pub enum Request<'a> {
         /// Of the version that the nodes speak.
         command: Slice<'a>,
     },
+    /// A question that the asked node puts to all nodes, in their words. Answers `Inquired`.
+    Inquire {
+        /// Of the version that the nodes speak.
+        question: Slice<'a>,
+    },
 }
 
 /// Which write of whom.
@@ -226,6 +231,7 @@ impl<'a> Request<'a> {
             | Request::Clock
             | Request::Clocks
             | Request::Picture
+            | Request::Inquire { .. }
             | Request::Meta { .. } => false,
         }
     }
@@ -303,6 +309,8 @@ pub enum Response<'a> {
     Clocks(Vec<ClockRow>),
     /// What is known where replicas and leaders are placed, as nodes say it.
     Picture(Vec<u8>),
+    /// What each node has answered, as nodes say it.
+    Inquired(Vec<u8>),
 }
 
 /// A value and its version.

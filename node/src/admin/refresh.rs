@@ -1,9 +1,13 @@
 //! Metrics whose figures are kept elsewhere, brought up to date before a scrape.
 
+use super::Overview;
 use crate::gateway::resp::RespCounters;
 use crate::metrics::turns::Turns;
 use crate::metrics::{Api, Metrics, Raft, raise};
+use crate::options::NodeOptions;
+use crate::start::memory;
 use crate::view::{Led, View};
+use multiraft::GroupId;
 use std::sync::atomic::Ordering;
 use store_redb::Store;
 use transport_quic::{LinkState, Transport};
@@ -21,7 +25,6 @@ pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport
     storage.memtable_bytes.set(stats.memtable_bytes.cast_signed());
     storage.file_bytes.set(stats.redb_bytes.cast_signed());
     raise(&storage.checkpoints, stats.checkpoints);
-    let shown = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     storage.free_bytes.set(shown(stats.free_bytes));
     storage.reusable_bytes.set(shown(stats.reusable_bytes));
     storage.needed_bytes.set(shown(stats.needed_bytes));
@@ -41,6 +44,88 @@ pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCount
     open(Api::Resp, resp.connections_open.load(Ordering::Relaxed));
 }
 
+impl Overview {
+    /// Those of the cluster, and of how this node does in it.
+    pub(crate) fn refresh(&self) {
+        let (sight, cluster, own) = (self.sight(), &self.metrics.cluster, &self.metrics.own);
+        let (ranges, needing) = self.count_troubles(&sight);
+        cluster.ranges.set(shown(ranges.total));
+        let troubles = [ranges.no_leader, ranges.no_majority, ranges.short, ranges.at_risk];
+        cluster
+            .unhealthy
+            .iter()
+            .zip(troubles)
+            .for_each(|(gauge, count)| gauge.set(shown(count)));
+        cluster.nodes_live.set(sight.live.len() as i64);
+        cluster
+            .nodes_unreachable
+            .set((sight.nodes - sight.live.len()) as i64);
+        cluster
+            .meta_has_leader
+            .set(self.leader_in(&sight, GroupId::META).is_some().into());
+        cluster
+            .meta_is_leader
+            .set(self.view.leads(GroupId::META).is_some().into());
+        if let Some(placement) = &*self.placement.borrow() {
+            cluster.map_version.set(shown(placement.map_version));
+            for (kind, gauge) in &cluster.operations {
+                let running = placement.running.iter();
+                gauge.set(running.filter(|it| it.planned.kind.to_string() == *kind).count() as i64);
+            }
+        }
+        own.needing.set(shown(needing));
+        let (state, faults) = (self.state_of(self.node), self.gatherer.fitness.condition().faults);
+        own.state
+            .iter()
+            .for_each(|(it, gauge)| gauge.set((state == Some(*it)).into()));
+        own.unfit
+            .iter()
+            .for_each(|(fault, gauge)| gauge.set((faults & *fault as u8 != 0).into()));
+        own.disk_bytes.set(shown(self.past().disk_bytes));
+        own.memory_limit.set(shown(memory::allowed()));
+        self.metrics.audits.barred.set(self.audits.barred().len() as i64);
+        self.refresh_led();
+    }
+
+    fn refresh_led(&self) {
+        let (own, mut led) = (&self.metrics.own, self.used(true));
+        own.led_bytes
+            .set(shown(led.iter().filter_map(|(_, _, bytes)| *bytes).sum()));
+        let requests = |[reads, writes, _]: [f32; 3]| f64::from(reads + writes);
+        led.retain(|(_, rates, _)| requests(*rates) > 0.0);
+        led.sort_by(|(_, one, _), (_, other, _)| requests(*other).total_cmp(&requests(*one)));
+        for (rank, (id, rate)) in own.hot_ranges.iter().enumerate() {
+            let (range, rates, _) = led.get(rank).copied().unwrap_or_default();
+            id.set(shown(range));
+            rate.set(requests(rates));
+        }
+        let behind = self.past().behind.clone();
+        for peer in self
+            .transport
+            .upgrade()
+            .iter()
+            .flat_map(|transport| transport.links())
+        {
+            let entries = behind.get(&peer.peer.0).copied().unwrap_or_default();
+            self.metrics.peer(peer.peer.0).lag.set(shown(entries));
+        }
+    }
+}
+
+/// Those that follow from the options.
+pub(crate) fn options(metrics: &Metrics, options: &NodeOptions) {
+    let own = &metrics.own;
+    own.memtable_limit.set(shown(options.storage.memtable_bytes));
+    own.memory_needed.set(shown(memory::needed(options)));
+    for setting in options.settings.iter().filter(|setting| setting.is_set()) {
+        own.option(&setting.key, &setting.value);
+    }
+}
+
+fn shown(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
 fn leaders(raft: &Raft, view: &View) {
     let led = view.led();
     let count = |wanted: fn(&Led) -> bool| led.values().filter(|led| wanted(led)).count() as i64;
@@ -52,7 +137,9 @@ fn leaders(raft: &Raft, view: &View) {
 }
 
 fn links(metrics: &Metrics, transport: &Transport) {
-    for link in transport.links() {
+    let links = transport.links();
+    metrics.keep_peers(|node| links.iter().any(|link| link.peer.0 == node));
+    for link in links {
         let peer = metrics.peer(link.peer.0);
         peer.connected
             .set(i64::from(matches!(link.state, LinkState::Up { .. })));

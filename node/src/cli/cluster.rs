@@ -5,8 +5,11 @@ use super::moves::{self, MoveCommand};
 use super::node::{self, NodeOrderCommand};
 use super::order::glance;
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::stats::{self, StatsCommand};
 use super::watch::WatchArguments;
-use super::{check, explain, hot, inspect, split};
+use super::{check, explain, hot, inquire, inspect, meta, split};
+use crate::admin::inquiry::Question;
+use crate::admin::problems::problems;
 use crate::balance::redundancy::Redundancy;
 use crate::exit::{Code, Failure};
 use crate::meta::NodeState;
@@ -57,6 +60,8 @@ pub(super) enum NodeCommand {
     /// Say what is to become of a node, and what keeps it from leaving.
     Explain(explain::ExplainArguments),
     #[command(flatten)]
+    Stats(StatsCommand),
+    #[command(flatten)]
     Order(NodeOrderCommand),
 }
 
@@ -70,6 +75,7 @@ pub(super) struct StatusArguments {
 
 /// What `status` shows.
 struct Seen {
+    problems: Vec<String>,
     status: Status,
     clocks: Vec<ClockRow>,
     /// Or why that is not known; None: the node has an older version.
@@ -97,10 +103,14 @@ async fn replicas(client: &Client) -> Option<Result<Redundancy, String>> {
 pub(super) fn status(arguments: &StatusArguments, output: Format) -> Result<(), Failure> {
     arguments.watch.run(output, || {
         let ask = async |client: Client| {
-            let (status, clocks, replicas) =
-                tokio::join!(client.status(), client.clocks(), replicas(&client));
+            let stats = inquire::through(&client, &Question::Stats);
+            let (status, clocks, replicas, stats) =
+                tokio::join!(client.status(), client.clocks(), replicas(&client), stats);
+            let status = status.map_err(failure)?;
             Ok::<_, Failure>(Seen {
-                status: status.map_err(failure)?,
+                // Of a node of an older version, only the line `health` tells.
+                problems: problems(&stats.unwrap_or_default(), meta::now()),
+                status,
                 // A node of an older version does not compare clocks.
                 clocks: clocks.unwrap_or_default(),
                 replicas,
@@ -158,6 +168,7 @@ pub(super) fn nodes(command: &NodeCommand, output: Format) -> Result<(), Failure
         }),
         NodeCommand::Show(arguments) => inspect::show_node(arguments, output),
         NodeCommand::Explain(arguments) => explain::node(arguments, output),
+        NodeCommand::Stats(command) => stats::run(command, output),
         NodeCommand::Order(command) => node::run(command, output),
     }
 }
@@ -221,29 +232,30 @@ fn render_status(seen: &Seen, output: Format) -> String {
         Health::Bad(why) => (false, format!("NOT HEALTHY: {why}")),
     };
     match output {
-        Format::Table | Format::Wide => [
-            format!("cluster   {}", status.cluster_id),
-            format!("health    {word}"),
-            format!("nodes     {} of {} live", status.nodes_live, status.nodes),
-            format!(
-                "ranges    {} of {} have a leader",
-                status.ranges_led, status.ranges
-            ),
-        ]
-        .into_iter()
-        .chain(replicas_line(seen))
-        .chain([format!(
-            "asked     node {} (version {}, up {} s, leads {} ranges)",
-            status.node, status.version, status.uptime_seconds, status.leads
-        )])
-        .chain(clock_trouble(clocks).map(|trouble| format!("clocks    WRONG: {trouble}")))
-        .collect::<Vec<_>>()
-        .join("\n"),
+        Format::Table | Format::Wide => problem_lines(&seen.problems)
+            .chain([
+                format!("cluster   {}", status.cluster_id),
+                format!("health    {word}"),
+                format!("nodes     {} of {} live", status.nodes_live, status.nodes),
+                format!(
+                    "ranges    {} of {} have a leader",
+                    status.ranges_led, status.ranges
+                ),
+            ])
+            .chain(replicas_line(seen))
+            .chain([format!(
+                "asked     node {} (version {}, up {} s, leads {} ranges)",
+                status.node, status.version, status.uptime_seconds, status.leads
+            )])
+            .chain(clock_trouble(clocks).map(|trouble| format!("clocks    WRONG: {trouble}")))
+            .collect::<Vec<_>>()
+            .join("\n"),
         Format::Json => json_list(
             "ClusterStatusList",
             vec![json!({
                 "clusterId": status.cluster_id,
                 "healthy": healthy,
+                "problems": seen.problems,
                 "ready": status.ready,
                 "node": status.node,
                 "version": status.version,
@@ -257,6 +269,10 @@ fn render_status(seen: &Seen, output: Format) -> String {
             })],
         ),
     }
+}
+
+fn problem_lines(problems: &[String]) -> impl Iterator<Item = String> {
+    problems.iter().map(|problem| format!("problem   {problem}"))
 }
 
 fn replicas_line(seen: &Seen) -> Option<String> {
@@ -476,6 +492,10 @@ mod tests {
         let whole = || Ok(Redundancy::of(&cluster(3, 3)));
         let unknown = || Err("the meta group does not answer".to_owned());
         let seen = |status: &Status, clocks, replicas| Seen {
+            problems: (status.ranges_led < 16)
+                .then(|| "no leader in 1 of 16 ranges".to_owned())
+                .into_iter()
+                .collect(),
             status: status.clone(),
             clocks,
             replicas,

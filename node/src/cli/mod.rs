@@ -11,6 +11,7 @@ mod debug;
 mod explain;
 mod hot;
 mod init;
+mod inquire;
 mod inspect;
 mod kv;
 mod meta;
@@ -21,8 +22,11 @@ mod order;
 pub mod output;
 pub mod profile;
 mod shell;
+mod slow;
 mod split;
 mod start;
+mod stats;
+mod top;
 mod watch;
 
 use crate::exit::{Code, Failure};
@@ -65,6 +69,10 @@ enum Command {
     Cert(cert::CertCommand),
     /// Show the cluster in one screen; exit code 5 if it is not healthy.
     Status(cluster::StatusArguments),
+    /// Show the slow requests of all nodes, and where their time went.
+    Slow(slow::SlowArguments),
+    /// Show the hottest keys, tags and clients.
+    Top(top::TopArguments),
     /// Look at ranges, split them, and move their replicas.
     #[command(subcommand)]
     Range(cluster::RangeCommand),
@@ -209,6 +217,8 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Init(arguments) => init::run(&arguments, output),
         Command::Cert(command) => cert::run(command, output),
         Command::Status(arguments) => cluster::status(&arguments, output),
+        Command::Slow(arguments) => slow::run(&arguments, output),
+        Command::Top(arguments) => top::run(&arguments, output),
         Command::Range(command) => cluster::ranges(&command, output),
         Command::Node(command) => cluster::nodes(&command, output),
         Command::Balance(command) => balance::run(&command, output),

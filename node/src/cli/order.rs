@@ -168,7 +168,7 @@ pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
 }
 
 /// Whether a node says that it does not know the request.
-fn is_foreign(why: &str) -> bool {
+pub(super) fn is_foreign(why: &str) -> bool {
     why == Malformed::Garbage.to_string()
 }
 

@@ -1,11 +1,10 @@
 //! How results look: tables for people, JSON for programs. Pure rendering over rows, and the few lines that print.
 
 use crate::exit::{Code, Failure};
-use crate::options::values::{hex, unhex};
+use crate::options::values::{escape, hex, unhex};
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Value, json};
-use std::fmt::Write as _;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 
@@ -53,31 +52,6 @@ impl KeyFormat {
                 None => Err(format!("`{text}` is not pairs of hexadecimal digits")),
             },
         }
-    }
-}
-
-/// Printable text stays; control characters, backslashes and whatever is not UTF-8 are written as escapes.
-fn escape(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '\\' => text.push_str("\\\\"),
-                '\n' => text.push_str("\\n"),
-                '\r' => text.push_str("\\r"),
-                '\t' => text.push_str("\\t"),
-                c if c.is_control() => escape_bytes(c.encode_utf8(&mut [0; 4]).as_bytes(), &mut text),
-                c => text.push(c),
-            }
-        }
-        escape_bytes(chunk.invalid(), &mut text);
-    }
-    text
-}
-
-fn escape_bytes(bytes: &[u8], text: &mut String) {
-    for byte in bytes {
-        write!(text, "\\x{byte:02x}").expect("writing to a String cannot fail");
     }
 }
 

@@ -18,6 +18,14 @@ pub(super) struct WatchArguments {
 }
 
 impl WatchArguments {
+    /// The same; on a terminal it repeats though nobody said so.
+    pub(super) fn on_terminal(&self) -> WatchArguments {
+        let usual = io::stdout().is_terminal().then_some(Duration::from_secs(2));
+        WatchArguments {
+            watch: self.watch.or(usual),
+        }
+    }
+
     /// Runs `once`: once, or for ever; then a failure is shown, and may pass.
     pub(super) fn run(&self, output: Format, once: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
         let Some(pause) = self.watch else {

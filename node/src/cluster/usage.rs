@@ -88,6 +88,11 @@ impl Notes {
         };
     }
 
+    /// Nodes whose replicas do not vote, by group, as of when it was last led here.
+    pub(crate) fn learners(&self) -> BTreeMap<GroupId, Vec<u64>> {
+        lock(&self.learners).clone()
+    }
+
     /// The scheduler here has moved these ranges so often.
     pub(crate) fn moved(&self, moves: BTreeMap<u64, u32>) {
         *lock(&self.moves) = moves;
@@ -117,7 +122,7 @@ impl UsageSource {
 
     /// What this node tells.
     pub(crate) fn here(&self) -> Usage {
-        let (rates, learners) = (self.loads.rates(), lock(&self.notes.learners).clone());
+        let (rates, learners) = (self.loads.rates(), self.notes.learners());
         let used = |group: GroupId| {
             let load = rates.get(&group).filter(|_| group != GroupId::META);
             let load = load.copied().unwrap_or_default();

@@ -1,14 +1,16 @@
-//! HTTP: `/livez`, `/readyz`, `/metrics`. Reads only. Serves plain HTTP: bind it to loopback or to a network that only operators
+//! HTTP: `/livez`, `/readyz`, `/metrics`, and the page (`page.rs`). Reads only. Serves plain HTTP: bind it to loopback or to a network that only operators
 //! reach.
 
+use super::page::{self, Page};
 use crate::health::{Health, Kind, Report};
 use crate::metrics::Metrics;
 use axum::Router;
 use axum::extract::{RawQuery, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -21,6 +23,8 @@ pub struct Pages {
     pub metrics: Arc<Metrics>,
     /// Brings mirrored figures up to date just before a scrape.
     pub refresh: Arc<dyn Fn() + Send + Sync>,
+    /// What `/ui/` shows.
+    pub page: Page,
 }
 
 /// Serves until `shutdown` resolves, then finishes what is in flight.
@@ -29,12 +33,16 @@ pub async fn serve(
     pages: Pages,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<()> {
-    axum::serve(listener, routes(pages))
-        .with_graceful_shutdown(shutdown)
-        .await
+    axum::serve(
+        listener,
+        routes(pages).into_make_service_with_connect_info::<SocketAddr>(),
+    )
+    .with_graceful_shutdown(shutdown)
+    .await
 }
 
 fn routes(pages: Pages) -> Router {
+    let page = page::routes(pages.page.clone());
     Router::new()
         .route("/", get(index))
         .route("/livez", get(livez))
@@ -42,10 +50,18 @@ fn routes(pages: Pages) -> Router {
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .with_state(pages)
+        .merge(page)
 }
 
-async fn index() -> &'static str {
-    "flotilla: /livez /readyz (add ?verbose for the checks) /metrics\n"
+/// Browsers get the page.
+async fn index(headers: HeaderMap) -> Response {
+    let accepts = headers
+        .get(header::ACCEPT)
+        .and_then(|accepts| accepts.to_str().ok());
+    match accepts.is_some_and(|accepts| accepts.starts_with("text/html,")) {
+        true => Redirect::temporary("ui/").into_response(),
+        false => "flotilla: /livez /readyz (add ?verbose for the checks) /metrics /ui/\n".into_response(),
+    }
 }
 
 async fn livez(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
@@ -110,7 +126,7 @@ mod tests {
     use crate::metrics::Identity;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    async fn ask(address: std::net::SocketAddr, path: &str) -> String {
+    async fn ask(address: SocketAddr, path: &str) -> String {
         let mut stream = tokio::net::TcpStream::connect(address).await.expect("connect");
         let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.expect("send");
@@ -133,6 +149,7 @@ mod tests {
             health: health.clone(),
             metrics,
             refresh: Arc::new(|| ()),
+            page: Page::default(),
         };
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let serving = tokio::spawn(serve(listener, pages, async {
@@ -149,6 +166,10 @@ mod tests {
                 .contains("[+]not_draining ok")
         );
         assert!(ask(address, "/metrics").await.contains("flotilla_build_info"));
+        assert!(
+            ask(address, "/ui/").await.starts_with("HTTP/1.1 403"),
+            "it names another host"
+        );
         stop.send(()).expect("still serving");
         serving.await.expect("joined").expect("served");
     }

@@ -1,4 +1,5 @@
 //! Protocols: bytes to requests and back, nothing else. `resp` (Redis), `native` (QUIC), `http` (metrics, health).
 pub mod http;
 pub mod native;
+pub mod page;
 pub mod resp;

@@ -5,7 +5,8 @@
 use crate::kv::{self, Answer, Command, Failure, Lifetime, Query};
 use crate::meta;
 use crate::options::RequestLimits;
-use crate::service::{self, Kind, Service, Target};
+use crate::service::{self, Caller, Kind, Service, Source, Target};
+use crate::top::Top;
 use bytes::Bytes;
 use flotilla_client::limits::BATCH_OPERATIONS_MAX;
 use flotilla_client::protocol::{
@@ -14,6 +15,7 @@ use flotilla_client::protocol::{
 };
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Ticket};
 use slab::Slab;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use transport_quic::{CertifiedName, ClientSink};
@@ -40,6 +42,8 @@ pub trait Admin: Send + Sync {
     fn clocks(&self) -> Vec<ClockRow>;
     /// What is known where replicas and leaders are placed.
     fn picture(&self, done: Done);
+    /// Puts a question to all nodes.
+    fn inquire(self: Arc<Self>, question: Bytes, done: Done);
     /// A node wants to join; `caller` is the one whose certificate it shows.
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done);
     /// Splits ranges, within this time.
@@ -68,6 +72,7 @@ struct Inner<R> {
     service: Arc<dyn Service>,
     admin: Arc<dyn Admin>,
     limits: RequestLimits,
+    top: Arc<Top>,
     waiting: Mutex<Slab<Waiting<R>>>,
 }
 
@@ -88,6 +93,20 @@ enum Asked {
     Meta,
 }
 
+impl Asked {
+    fn name(&self) -> &'static str {
+        match self {
+            Asked::Get => "get",
+            Asked::Put => "put",
+            Asked::Delete => "delete",
+            Asked::Cas => "cas",
+            Asked::Batch => "batch",
+            Asked::Scan => "scan",
+            Asked::Meta => "meta",
+        }
+    }
+}
+
 /// A request for the service, or what becomes of it without the service.
 type Prepared = Result<(service::Request, Asked), Aside>;
 
@@ -101,6 +120,8 @@ enum Aside {
     Replica(GroupId),
     /// The meta group is asked for what it knows.
     Picture,
+    /// All nodes are asked.
+    Inquire(Bytes),
     /// The meta group is asked whether a node may join.
     Join(Bytes),
     /// Ranges are split.
@@ -119,28 +140,36 @@ fn at_once(response: Response<'static>) -> Prepared {
 
 impl<R: Reply> Native<R> {
     /// `limits` bound keys and values; a client names its own deadline.
-    pub fn new(service: Arc<dyn Service>, admin: Arc<dyn Admin>, limits: RequestLimits) -> Native<R> {
+    pub fn new(
+        service: Arc<dyn Service>,
+        admin: Arc<dyn Admin>,
+        limits: RequestLimits,
+        top: Arc<Top>,
+    ) -> Native<R> {
         let waiting = Mutex::new(Slab::new());
         Native(Arc::new(Inner {
             service,
             admin,
             limits,
+            top,
             waiting,
         }))
     }
 
     /// Takes one request of a client; `caller`: a node, by its certificate. Never blocks.
-    pub fn call(&self, caller: Option<NodeId>, payload: &Bytes, reply: R) {
+    pub fn call(&self, caller: Option<NodeId>, client: Option<Arc<dyn Caller>>, payload: &Bytes, reply: R) {
         match self.0.prepare(payload) {
             Ok((request, asked)) => {
+                if let (Target::Key(key), Some(client), Some(_)) =
+                    (&request.target, &client, self.0.top.draw())
+                {
+                    self.0.top.note(key, request.kind == Kind::Write, client.clone());
+                }
+                let (command, sink) = (asked.name(), self.0.clone());
                 let number = self.0.lock().insert(Waiting { reply, asked }) as u64;
-                self.0.service.submit(
-                    request,
-                    Ticket {
-                        sink: self.0.clone(),
-                        number,
-                    },
-                );
+                self.0
+                    .service
+                    .submit_for(Source { command, client }, request, Ticket { sink, number });
             }
             Err(aside) => self.answer_aside(caller, aside, reply),
         }
@@ -154,6 +183,7 @@ impl<R: Reply> Native<R> {
             Aside::Ranges => admin.ranges(done),
             Aside::Replica(range) => admin.replica(range, done),
             Aside::Picture => admin.picture(done),
+            Aside::Inquire(question) => admin.clone().inquire(question, done),
             Aside::Join(newcomer) => admin.receive(caller, newcomer, done),
             Aside::Split(order, timeout) => admin.split(order, timeout, done),
         }
@@ -177,7 +207,17 @@ impl ClientSink for Native<transport_quic::Reply> {
             CertifiedName::Node(node) => Some(node),
             CertifiedName::Client(_) => None,
         };
-        Native::call(self, caller, &payload, reply);
+        Native::call(self, caller, Some(client.clone()), &payload, reply);
+    }
+}
+
+impl Caller for transport_quic::Client {
+    fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    fn name(&self) -> String {
+        self.name.to_string()
     }
 }
 
@@ -216,6 +256,7 @@ impl<R> Inner<R> {
             Request::Init => return at_once(Response::Founded(false)),
             Request::Join { newcomer } => return Err(Aside::Join(payload.slice_ref(newcomer.0))),
             Request::Picture => return Err(Aside::Picture),
+            Request::Inquire { question } => return Err(Aside::Inquire(payload.slice_ref(question.0))),
             Request::Meta { query } => to_meta(Kind::Read, payload.slice_ref(query.0)),
             Request::MetaOrder { command } => to_meta(Kind::Write, payload.slice_ref(command.0)),
             Request::Get { key } => {
@@ -309,6 +350,7 @@ impl<R> Inner<R> {
             | Request::Clock
             | Request::Clocks
             | Request::Picture
+            | Request::Inquire { .. }
             | Request::Once { .. } // its write is checked when it is read
             | Request::Init
             | Request::Join { .. }
@@ -433,6 +475,7 @@ fn command<'a>(request: &Request<'a>) -> Option<(Slice<'a>, Command<'a>, Asked)>
         | Request::Clock
         | Request::Clocks
         | Request::Picture
+        | Request::Inquire { .. }
         | Request::Once { .. }
         | Request::Meta { .. }
         | Request::MetaOrder { .. }

@@ -32,6 +32,7 @@ fn markdown() -> String {
         node: 1,
     });
     metrics.peer(2);
+    metrics.own.option("workers", "2");
     metrics.health("live", "workers", true);
     let text = String::from_utf8(metrics.render()).expect("metrics are text");
     let mut page = HEAD.to_owned();

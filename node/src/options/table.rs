@@ -2,7 +2,7 @@
 
 use super::boundaries::RANGES_MAX;
 use super::values;
-use super::{LogFormat, NodeOptions};
+use super::{LogFormat, NodeOptions, PageAccess};
 use multiraft::NodeId;
 use transport_quic::Congestion;
 
@@ -130,7 +130,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "listen.http",
         form: "ADDRESS",
         default: "127.0.0.1:7401",
-        doc: "TCP address for health and metrics.",
+        doc: "TCP address for health, metrics and the page.",
         scope: Scope::Node,
         set: |o, v| values::address(v).map(|at| o.listen.http = at),
     },
@@ -450,7 +450,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.level",
         form: "FILTER",
         default: "info",
-        doc: "error, warn, info, debug, trace, or per module: info,transport_quic=debug.",
+        doc: "error, warn, info, debug, trace, or per module: info,transport_quic=debug. `flotilla node log-level` changes it while the node runs.",
         scope: Scope::Any,
         set: |o, v| values::log_filter(v).map(|filter| o.log.level = filter),
     },
@@ -462,7 +462,40 @@ pub const TABLE: &[OptionSpec] = &[
         scope: Scope::Any,
         set: |o, v| log_format(v).map(|format| o.log.format = format),
     },
+    OptionSpec {
+        key: "log.slow",
+        form: TIME,
+        default: "100ms",
+        doc: "Requests that take so long go into the slow log; 0s: none does. `flotilla slow` and SLOWLOG show the last 128 of each node, its log one a second.",
+        scope: Scope::Any,
+        set: |o, v| values::duration(v).map(|time| o.log.slow = time),
+    },
+    OptionSpec {
+        key: "log.keys",
+        form: SWITCH,
+        default: "true",
+        doc: "Lines of the log about slow requests show the first 48 bytes of a key. Values are never logged.",
+        scope: Scope::Any,
+        set: |o, v| values::switch(v).map(|is_on| o.log.keys = is_on),
+    },
+    OptionSpec {
+        key: "page.access",
+        form: "loopback|any|none",
+        default: "loopback",
+        doc: "Who gets the page at /ui/ of `listen.http`. It has no password, and shows the keys at which ranges begin. A proxy on the node's machine counts as loopback.",
+        scope: Scope::Any,
+        set: |o, v| page_access(v).map(|access| o.page = access),
+    },
 ];
+
+fn page_access(text: &str) -> Result<PageAccess, String> {
+    match &*text.trim().to_ascii_lowercase() {
+        "loopback" => Ok(PageAccess::Loopback),
+        "any" => Ok(PageAccess::Any),
+        "none" => Ok(PageAccess::None),
+        _ => Err(format!("`{text}` is not loopback, any or none")),
+    }
+}
 
 fn log_format(text: &str) -> Result<LogFormat, String> {
     match &*text.trim().to_ascii_lowercase() {

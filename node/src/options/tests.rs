@@ -332,7 +332,13 @@ fn the_documentation_is_generated() {
 #[test]
 fn the_complete_configuration_file_is_generated_and_says_the_defaults() {
     let text = stored("flotilla.toml", &toml());
-    assert_eq!(from_file(&text), from_file(""));
+    let meant = |text| {
+        from_file(text).map(|options| NodeOptions {
+            settings: Vec::new(),
+            ..options
+        })
+    };
+    assert_eq!(meant(&text), meant(""));
     for line in text.lines() {
         assert!(
             line.len() <= 120,

@@ -126,6 +126,7 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
     let (kind, timeout) = (open.request.kind, open.request.timeout);
     let like = (open.api, open.submitted, open.deadline, open.moves + 1);
     let (api, submitted, deadline, moves) = like;
+    let (source, dispatched) = (open.source.clone(), (shared.now)());
     let places = parts.parts.iter().map(|part| part.places.clone()).collect();
     let gathering = Gathering {
         left: parts.parts.len(),
@@ -154,11 +155,12 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
             moves,
             ticket: Ticket { sink, number },
             api,
+            source: source.clone(),
             submitted,
+            dispatched,
             deadline,
             refusals: 0,
             place: Place::Here,
-            followed: false,
         });
     }
 }

@@ -1,12 +1,14 @@
 //! Both ends of forwarding: what a call to another node is, and where the answer of a request that another node sent here goes.
 
+use super::Shared;
 use super::limits::WHOLE_BYTES_MAX;
-use super::wire::{self, CallResult};
-use super::{Shared, code_of};
+use super::open::Place;
+use super::timing::Way;
+use super::wire::{self, CallResult, Item};
 use crate::kv::Failure;
 use crate::kv::answer::{failed, is_wrong_range};
-use crate::metrics::{Api, Op};
-use crate::stages::WriteTrace;
+use crate::metrics::Api;
+use crate::service::{Kind, Source};
 use bytes::Bytes;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Ticket};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -44,28 +46,22 @@ pub(super) fn result_of(answered: Result<Bytes, CallFailed>) -> CallResult {
 pub(super) struct Arrived {
     reply: Mutex<Option<Reply>>,
     group: GroupId,
-    op: Op,
+    kind: Kind,
+    payload: Bytes,
     started: Instant,
     shared: Arc<Shared>,
-    /// Who follows its stages, if anybody does.
-    trace: Option<Arc<WriteTrace>>,
 }
 
 impl Arrived {
     /// The ticket whose answer goes back to the other node.
-    pub(super) fn ticket(
-        shared: Arc<Shared>,
-        (group, op): (GroupId, Op),
-        trace: Option<Arc<WriteTrace>>,
-        reply: Reply,
-    ) -> Ticket {
+    pub(super) fn ticket(shared: Arc<Shared>, item: &Item, reply: Reply) -> Ticket {
         let arrived = Arrived {
             reply: Mutex::new(Some(reply)),
-            group,
-            op,
+            group: item.group,
+            kind: item.kind,
+            payload: item.payload.clone(),
             started: (shared.now)(),
             shared,
-            trace,
         };
         let sink = Arc::new(arrived);
         Ticket { sink, number: 0 }
@@ -83,28 +79,33 @@ impl Arrived {
     }
 
     fn encode_long(&self, answer: &Bytes) -> Bytes {
-        match (self.shared.post(answer), self.op) {
+        match (self.shared.post(answer), self.kind) {
             (Some(begun), _) => wire::encode_begun(&begun),
             // Nothing was changed, and to ask again would not help.
-            (None, Op::Read) => wire::encode_outcome(&Outcome::Answered(failed(Failure::AnswerTooLong))),
+            (None, Kind::Read) => wire::encode_outcome(&Outcome::Answered(failed(Failure::AnswerTooLong))),
             // No answer: who asked takes the outcome for unknown.
-            (None, Op::Write) => Bytes::new(),
+            (None, Kind::Write) => Bytes::new(),
         }
     }
 }
 
 impl AnswerSink for Arrived {
     fn answer(&self, _number: u64, outcome: Outcome) {
-        let metrics = &self.shared.metrics;
-        match (&self.trace, &outcome) {
-            (Some(trace), Outcome::Answered(_)) => trace.finish(&metrics.stages),
-            (Some(trace), _) => trace.abandon(),
-            (None, _) => {}
-        }
-        let took = (self.shared.now)() - self.started;
-        metrics
-            .requests
-            .finished(Api::Peer, self.op, code_of(&outcome), took);
+        let source = Source {
+            command: if self.kind == Kind::Read { "read" } else { "write" },
+            client: None,
+        };
+        let way = Way {
+            api: Api::Peer,
+            source: &source,
+            kind: self.kind,
+            payload: &self.payload,
+            group: self.group,
+            submitted: self.started,
+            dispatched: self.started,
+            place: Place::Here,
+        };
+        self.shared.note_end(&way, &outcome);
         let reply = self.reply.lock().unwrap_or_else(PoisonError::into_inner).take();
         let reply = reply.expect("a ticket is answered once");
         reply(self.encode(&outcome));

@@ -41,6 +41,7 @@ fn requests(node: u64, push: Push, call: Call) -> Requests {
         push,
         call,
         metrics,
+        slow: Arc::default(),
         traces: vec![Arc::default()],
         worker_of: Arc::new(|_| 0),
         now: Arc::new(Instant::now),

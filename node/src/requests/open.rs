@@ -3,7 +3,7 @@
 
 use super::limits::{OPEN_PER_SHARD_MAX, SHARDS};
 use crate::metrics::Api;
-use crate::service::{Kind, Request};
+use crate::service::{Kind, Request, Source};
 use multiraft::{GroupId, NodeId, Refusal, Ticket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -39,16 +39,18 @@ pub(super) struct Open {
     pub(super) ticket: Ticket,
     /// The door it came in by.
     pub(super) api: Api,
-    /// When.
+    /// What it is part of.
+    pub(super) source: Source,
+    /// When it came.
     pub(super) submitted: Instant,
+    /// When it was sent last.
+    pub(super) dispatched: Instant,
     /// When to give up.
     pub(super) deadline: Instant,
     /// Refusals so far.
     pub(super) refusals: u32,
     /// Where it is.
     pub(super) place: Place,
-    /// Whether its stages are being followed.
-    pub(super) followed: bool,
 }
 
 impl Open {

@@ -60,6 +60,7 @@ fn node() -> Node {
             to_calls.lock().unwrap().send((to, item, done)).unwrap();
         }),
         metrics: metrics.clone(),
+        slow: Arc::default(),
         traces: vec![Arc::default()],
         worker_of: Arc::new(|_| 0),
         now: Arc::new(Instant::now),

@@ -2,12 +2,12 @@
 
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
-use crate::options::{DevOptions, NodeOptions};
+use crate::options::{DEV, DevOptions, NodeOptions};
 use crate::start::node::{Node, Plan};
 use crate::start::open_files;
 use crate::start::ports::Listeners;
 use crate::start::signals::{Signals, Wish};
-use crate::start::{credentials, start_logging, store_options};
+use crate::start::{credentials, introduce, start_logging, store_options};
 use crate::trust::{self, Files, LEAF_LIFETIME};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -29,6 +29,7 @@ const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 pub fn run_dev(mut options: DevOptions) -> Result<(), Failure> {
     let started = Instant::now();
     start_logging(&options.shared.log)?;
+    introduce(&options.shared);
     let clients_max = &mut options.shared.resp.connections_max;
     *clients_max = open_files::room_for_clients(*clients_max, options.nodes);
     let signals = Signals::listen()?;
@@ -154,10 +155,22 @@ fn members(options: &DevOptions) -> Vec<NodeOptions> {
 }
 
 fn plan(mut options: NodeOptions, listeners: Listeners) -> Result<Plan, Failure> {
-    let storage = &mut options.storage;
-    storage.ring_bytes = storage.ring_bytes.min(RING_BYTES_MAX);
-    storage.memtable_bytes = storage.memtable_bytes.min(MEMTABLE_BYTES_MAX);
-    storage.cache_bytes = storage.cache_bytes.min(CACHE_BYTES_MAX);
+    let mut storage = options.storage.clone();
+    for (key, bytes, most) in [
+        ("storage.ring_bytes", &mut storage.ring_bytes, RING_BYTES_MAX),
+        (
+            "storage.memtable_bytes",
+            &mut storage.memtable_bytes,
+            MEMTABLE_BYTES_MAX,
+        ),
+        ("storage.cache_bytes", &mut storage.cache_bytes, CACHE_BYTES_MAX),
+    ] {
+        if *bytes > most {
+            *bytes = most;
+            options.note(key, format!("{}MiB", most >> 20), DEV);
+        }
+    }
+    options.storage = storage;
     Ok(Plan {
         credentials: credentials(&options.certs, options.node_id)?,
         listeners,
@@ -209,9 +222,10 @@ fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
     write!(
         text,
         "\nTry\n  redis-cli -p {} set hello world\n  redis-cli -p {} get hello\n  curl 'http://{}/readyz?verbose'\n\
-         \nCtrl-C stops.\n",
+         \nWatch it at http://{}/ui/\nCtrl-C stops.\n",
         first.resp.port(),
         last.resp.port(),
+        first.http,
         first.http
     )
     .expect("writing to a string");

@@ -33,8 +33,7 @@ impl Need {
 pub(super) fn tell(options: &NodeOptions) {
     let (node, Need { running, starting }) = (options.node_id.0, Need::of(options));
     let (running_mib, starting_mib) = (running / MIB, starting / MIB);
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    match limit(Path::new("/sys/fs/cgroup"), &groups).filter(|limit| *limit < running.max(starting)) {
+    match own_limit().filter(|limit| *limit < running.max(starting)) {
         None => tracing::info!(
             node,
             running_mib,
@@ -50,6 +49,33 @@ pub(super) fn tell(options: &NodeOptions) {
              storage.ring_bytes for starting"
         ),
     }
+}
+
+/// Bytes that a node with these options takes under full load.
+pub(crate) fn needed(options: &NodeOptions) -> u64 {
+    Need::of(options).running
+}
+
+/// Bytes that the process has; 0: the system does not say.
+pub(crate) fn resident() -> u64 {
+    told("/proc/self/status", "VmRSS:").unwrap_or_default()
+}
+
+/// Bytes that it may have; 0: the system does not say.
+pub(crate) fn allowed() -> u64 {
+    let limits = own_limit().into_iter().chain(told("/proc/meminfo", "MemTotal:"));
+    limits.min().unwrap_or_default()
+}
+
+fn told(file: &str, field: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(field))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+fn own_limit() -> Option<u64> {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    limit(Path::new("/sys/fs/cgroup"), &groups)
 }
 
 /// The lowest limit of the process's control group and those above it: a container's, or a service's.

@@ -20,6 +20,7 @@ use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
 use crate::gateway::native::Native;
+use crate::gateway::page::Page;
 use crate::gateway::resp::{self, RespCounters};
 use crate::health::{Check, Health, Kind};
 use crate::meta::{Due, Fleet, Ids, MetaClient, NodeState, Placement};
@@ -39,10 +40,12 @@ use crate::ranges::step_aside::StepAside;
 use crate::ranges::upkeep;
 use crate::requests::{Call, CallFailed, Push, Requests, Rules, Wiring, WorkerOf};
 use crate::service::Service;
+use crate::slow::SlowLog;
 use crate::stages::WriteTrace;
 use crate::start::certificates;
 use crate::start::disk;
 use crate::start::ports::{self, Listeners, transport_failure};
+use crate::start::progress::Progress;
 use crate::start::runtime::Runtime;
 use crate::start::signals::Wish;
 use crate::start::sinks;
@@ -118,11 +121,16 @@ impl Node {
             node: plan.options.node_id.0,
         }));
         certificates::note_expiry(&metrics, &plan.credentials);
+        refresh::options(&metrics, &plan.options);
+        let starting = |step| Progress::begin(plan.options.node_id, "starting", step);
+        let progress = starting("reading the log and the state file");
         let opened = disk::open(&plan, &metrics)?;
+        drop(progress); // a node that waits for a cluster says so itself
         let cluster_file = Arc::new(ClusterFile::open(&plan.options.data_dir, plan.options.node_id)?);
         if !cluster_file.belongs() && !belong(&plan, &metrics, &opened, &cluster_file, patience)? {
             return Ok(None);
         }
+        let _progress = starting("starting the workers and the gateways");
         let bootstrap = Bootstrap::find(&plan.options, &cluster_file, &opened.groups)?;
         let core = Core::start(&plan, &metrics, opened, (bootstrap, cluster_file))?;
         core.open_gateways(plan, &metrics).map(Some)
@@ -182,17 +190,27 @@ impl Node {
 
     /// Stops beside nodes that go on: they lead first.
     pub(crate) fn leave(self) {
+        let progress = Progress::begin(self.id, "stopping", "waiting for requests that are under way");
+        self.drain();
+        progress.step("handing leaderships over");
         self.lead_no_more();
-        self.stop();
+        self.end(&progress);
     }
 
     /// Stops everything and closes the store.
     pub(crate) fn stop(self) {
+        let progress = Progress::begin(self.id, "stopping", "");
+        self.end(&progress);
+    }
+
+    fn end(self, progress: &Progress) {
+        progress.step("ending the workers, links and connections");
         self.requests.stop();
         self.host.stop();
         self.network.handle().block_on(self.transport.shutdown());
         self.gateways.stop(DRAIN);
         self.network.stop(DRAIN);
+        progress.step("closing the state file and the log");
         self.cluster_file.keep_records();
         match Arc::into_inner(self.store) {
             Some(store) => {
@@ -264,7 +282,9 @@ struct Core {
     requests: Requests,
     expiries: Arc<Expiries>,
     transport: Arc<Transport>,
+    calls: Arc<sinks::Calls>,
     clients: Arc<sinks::Clients>,
+    slow: Arc<SlowLog>,
     told: Told,
     heartbeater: Arc<Heartbeater>,
     store: Arc<Store>,
@@ -402,11 +422,9 @@ impl Core {
         let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
         let network = Runtime::start(&format!("network-{}", id.0))?;
         let intake = Intake::new(workers, InboxLimits::default());
-        let told = Told::default();
+        let (told, view) = (Told::default(), View::default());
         let incoming = Incoming::new(&intake, &told);
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
-        let file = u128::from_be_bytes(opened.file_uuid);
-        let view = View::default();
         let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
         let began = order_births(&view, &intake, bootstrap);
         let expiries = Expiries::begin(intake.clock(), cluster_file.nodes().len());
@@ -428,6 +446,7 @@ impl Core {
             1 => Host::start_on(network.handle(), to, link, parts, &options, observer),
             _ => Host::start(to, link, parts, &options, observer),
         };
+        let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
         let requests = Requests::start(Wiring {
             node: id,
             view: view.clone(),
@@ -435,22 +454,22 @@ impl Core {
             push: pusher(intake, expiries.clone(), view.clone()),
             call: caller(&transport),
             metrics: metrics.clone(),
+            slow: slow.clone(),
             traces,
             now: Arc::new(Instant::now),
         });
         let store = Arc::new(opened.store);
         let time = (&expiries, host.intake().clock());
         let heartbeater = told.heartbeater(&transport, &store, &cluster_file, time);
-        let gossip = told.gossip_source(&transport);
         let usage = told.usage_source(&loads, &audits, &view);
-        let calls = incoming.calls;
+        let (calls, gossip) = (incoming.calls, told.gossip_source(&transport));
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
         requests.heed(rules(&cluster_file));
         let [due, lacking] = watch_changes(&view, &audits);
         Ok(Core {
             bootstrap: began,
             cluster_file,
-            file,
+            file: u128::from_be_bytes(opened.file_uuid),
             due,
             lacking,
             view,
@@ -461,7 +480,9 @@ impl Core {
             requests,
             expiries,
             transport,
+            calls,
             clients: incoming.clients,
+            slow,
             told,
             heartbeater,
             store,
@@ -486,15 +507,15 @@ impl Core {
         let overview = self.overview(options, cluster, &health, gateways.handle(), &auto_split);
         let (clocks, gatherer) = (overview.clocks.clone(), overview.gatherer.clone());
         let (door, overview) = (self.requests.door(Api::Native), Arc::new(overview));
-        let native = Native::new(door, overview, options.limits.clone());
-        self.clients.set(native);
-        let pages = Pages {
-            health: health.clone(),
-            metrics: metrics.clone(),
-            refresh: self.refresher(metrics),
-        };
+        self.clients.set(Native::new(
+            door,
+            overview.clone(),
+            options.limits.clone(),
+            overview.top.clone(),
+        ));
+        self.calls.set_overview(&overview);
         let (stop, stopping) = watch::channel(false);
-        self.serve(gateways.handle(), plan.listeners, options, pages, &stopping)?;
+        self.serve(gateways.handle(), plan.listeners, &overview, &stopping)?;
         self.campaign(options.node_id);
         let (view, id) = (self.view.clone(), options.node_id);
         let service = self.requests.door(Api::Internal);
@@ -508,6 +529,7 @@ impl Core {
             tokio::select! {
                 () = meta_sync.run() => {}
                 () = heartbeater.run() => {}
+                () = overview.keep_past() => {}
                 () = upkeep::sample(&loads) => {}
                 () = clocks.run(&service) => {}
                 () = upkeep::locate(&view, id, &audits, &service) => {}
@@ -587,6 +609,7 @@ impl Core {
             cluster_file: self.cluster_file.clone(),
             meta: MetaClient::new(self.requests.door(Api::Internal), meta_sync::PATIENCE),
             fleet: self.told.fleet.subscribe(),
+            placement: self.told.placement.subscribe(),
             ids: self.told.ids.clone(),
             rafts: self.host.rafts(),
             loads: self.loads.clone(),
@@ -597,6 +620,12 @@ impl Core {
             view: self.view.clone(),
             transport: Arc::downgrade(&self.transport),
             health: health.clone(),
+            store: Arc::downgrade(&self.store),
+            metrics: auto_split.metrics.clone(),
+            slow: self.slow.clone(),
+            top: Arc::default(),
+            options: options.clone(),
+            past: std::sync::Mutex::default(),
             started: Instant::now(),
             runtime: runtime.clone(),
         }
@@ -738,14 +767,22 @@ impl Core {
         &self,
         gateways: &Handle,
         listeners: Listeners,
-        options: &NodeOptions,
-        pages: Pages,
+        overview: &Arc<Overview>,
         stopping: &watch::Receiver<bool>,
     ) -> Result<(), Failure> {
         let _entered = gateways.enter();
         let failed = |error: std::io::Error| Failure::new(Code::Port, format!("cannot serve: {error}"));
         let http = tokio::net::TcpListener::from_std(listeners.http).map_err(failed)?;
         let resp = tokio::net::TcpListener::from_std(listeners.resp).map_err(failed)?;
+        let pages = Pages {
+            health: overview.health.clone(),
+            metrics: overview.metrics.clone(),
+            refresh: self.refresher(overview),
+            page: Page {
+                access: overview.options.page,
+                overview: Some(overview.clone()),
+            },
+        };
         let until = stopped(stopping.clone());
         gateways.spawn(async move {
             if let Err(error) = http::serve(http, pages, until).await {
@@ -753,7 +790,7 @@ impl Core {
             }
         });
         let service = self.requests.door(Api::Resp);
-        let resp_options = sinks::resp_options(options, &self.resp_counters);
+        let resp_options = sinks::resp_options(overview, &self.resp_counters);
         gateways.spawn(resp::serve(resp, service, resp_options, stopping.clone()));
         Ok(())
     }
@@ -793,16 +830,14 @@ impl Core {
         });
     }
 
-    fn refresher(&self, metrics: &Arc<Metrics>) -> Arc<dyn Fn() + Send + Sync> {
-        let (metrics, view, turns) = (metrics.clone(), self.view.clone(), self.turns.clone());
-        let (resp, audits) = (self.resp_counters.clone(), self.audits.clone());
-        let (transport, store) = (Arc::downgrade(&self.transport), Arc::downgrade(&self.store));
+    fn refresher(&self, overview: &Arc<Overview>) -> Arc<dyn Fn() + Send + Sync> {
+        let (overview, turns, resp) = (overview.clone(), self.turns.clone(), self.resp_counters.clone());
         Arc::new(move || {
-            if let (Some(transport), Some(store)) = (transport.upgrade(), store.upgrade()) {
-                refresh::parts(&metrics, (&view, &turns), &transport, &store);
-                refresh::clients(&metrics, &transport, &resp);
-                metrics.audits.barred.set(audits.barred().len() as i64);
+            if let (Some(transport), Some(store)) = (overview.transport.upgrade(), overview.store.upgrade()) {
+                refresh::parts(&overview.metrics, (&overview.view, &turns), &transport, &store);
+                refresh::clients(&overview.metrics, &transport, &resp);
             }
+            overview.refresh();
         })
     }
 }

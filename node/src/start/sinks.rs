@@ -1,13 +1,14 @@
 //! Where the network delivers calls and requests. The network starts before anything can serve them; until then they are refused
 //! or dropped. Also the small translations between this crate's options and what the parts want.
 
+use crate::admin::Overview;
+use crate::admin::inquiry::INQUIRY;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::Heartbeater;
 use crate::cluster::usage::UsageSource;
 use crate::exit::{Code, Failure};
 use crate::gateway::native::Native;
 use crate::gateway::resp::{RespCounters, RespOptions};
-use crate::options::NodeOptions;
 use crate::requests::{Requests, refusal};
 use crate::start::disk;
 use bytes::Bytes;
@@ -16,12 +17,15 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use transport_quic::{CallSink, Client, ClientSink, Reply};
 
 /// What other nodes ask: mostly requests that they forward.
 #[derive(Default)]
-pub(crate) struct Calls(OnceLock<Answerers>);
+pub(crate) struct Calls {
+    answerers: OnceLock<Answerers>,
+    overview: OnceLock<Weak<Overview>>,
+}
 
 /// Who answers what.
 struct Answerers {
@@ -46,13 +50,23 @@ impl Calls {
             heartbeater,
             usage,
         };
-        assert!(self.0.set(answerers).is_ok(), "set once");
+        assert!(self.answerers.set(answerers).is_ok(), "set once");
+    }
+
+    /// And questions about this node, from now on.
+    pub(crate) fn set_overview(&self, overview: &Arc<Overview>) {
+        assert!(self.overview.set(Arc::downgrade(overview)).is_ok(), "set once");
     }
 }
 
 impl CallSink for Calls {
     fn call(&self, from: NodeId, payload: Bytes, reply: Reply) {
-        let Some(answerers) = self.0.get() else {
+        if payload.first() == Some(&INQUIRY)
+            && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
+        {
+            return overview.respond(payload, move |answer| reply.send(answer));
+        }
+        let Some(answerers) = self.answerers.get() else {
             return reply.send(refusal(Refusal::NotLeader(None)));
         };
         let Answerers {
@@ -92,7 +106,8 @@ impl ClientSink for Clients {
 }
 
 /// What the Redis gateway is told.
-pub(crate) fn resp_options(options: &NodeOptions, counters: &Arc<RespCounters>) -> RespOptions {
+pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) -> RespOptions {
+    let options = &overview.options;
     RespOptions {
         password: options.resp.password.clone(),
         allow_flush: options.resp.allow_flush,
@@ -101,6 +116,8 @@ pub(crate) fn resp_options(options: &NodeOptions, counters: &Arc<RespCounters>) 
         clients_max: options.resp.connections_max,
         request_timeout: options.limits.request_timeout,
         counters: counters.clone(),
+        slow: overview.slow.clone(),
+        top: overview.top.clone(),
         ..RespOptions::default()
     }
 }

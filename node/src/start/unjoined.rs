@@ -9,6 +9,7 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::join::{self, Joins, Newcomer, Reception};
 use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
+use crate::gateway::page::Page;
 use crate::health::{Check, Health, Kind};
 use crate::metrics::Metrics;
 use crate::options::NodeOptions;
@@ -276,6 +277,10 @@ fn serve(
         health: Arc::new(Health::new(metrics.clone(), vec![check])),
         metrics: metrics.clone(),
         refresh: Arc::new(|| ()),
+        page: Page {
+            access: plan.options.page,
+            overview: None,
+        },
     };
     let http = again(&plan.listeners.http)?;
     runtime.spawn(http::serve(http, pages, std::future::pending()));

@@ -1,4 +1,4 @@
-//! What a node wraps around its workers: the log and its completions pass `stages::WriteTrace`, which times single writes; frames
+//! What a node wraps around its workers: the log and its completions pass `stages::WriteTrace`, which times writes; frames
 //! go to the workers' inboxes.
 
 use crate::stages::WriteTrace;

@@ -92,6 +92,7 @@ impl Router {
             push: Arc::new(move |group, event| orders.push(Errand::Order(group, event))),
             call: Arc::new(move |to, request, done| calls.push(Errand::Call { to, request, done })),
             metrics: super::product::metrics(),
+            slow: Arc::default(),
             traces: vec![Arc::default()],
             worker_of: Arc::new(|_| 0),
             now: Arc::new(move || clock.instant()),

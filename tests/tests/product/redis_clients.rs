@@ -164,7 +164,7 @@ assert r.info('keyspace') == {'db0': db} or r.info('keyspace')['db0']['keys'] ==
 assert r.randomkey().startswith('k') and len({r.randomkey() for _ in range(100)}) > 20
 assert r.memory_usage('k1') == len('k1') + 1 + 18 + 1 and r.memory_usage('none') is None
 assert r.object('encoding', 'k1') == 'raw' and r.object('refcount', 'k1') == 1
-assert r.acl_whoami() == 'default' and r.slowlog_get() == [] and r.role()[0] == 'master'
+assert r.acl_whoami() == 'default' and r.slowlog_reset() and r.slowlog_get() == [] and r.role()[0] == 'master'
 mine = r.client_id()
 assert [client['id'] for client in r.client_list(client_id=[str(mine)])] == [str(mine)]
 assert r.copy('{k}1', '{k}2') is False and r.setbit('bits', 7, 1) == 0 and r.bitcount('bits') == 1

@@ -243,7 +243,7 @@ fn one_command_cannot_write_over_several_tags() {
 /// What tools and clients ask first, or about single keys. Nothing of it depends on the server.
 const QUESTIONS: &str = "
     ACL WHOAMI / ACL USERS / ACL CAT / ACL CAT nosuch / ACL / ACL WHOAMI x / CLUSTER INFO / CLUSTER KEYSLOT a / CLUSTER / READONLY
-    MODULE LIST / SLOWLOG GET / SLOWLOG GET 5 / SLOWLOG GET x / SLOWLOG LEN / SLOWLOG RESET / LATENCY LATEST / LATENCY RESET
+    MODULE LIST / SLOWLOG RESET / SLOWLOG GET / SLOWLOG GET 5 / SLOWLOG GET x / SLOWLOG LEN / LATENCY LATEST / LATENCY RESET
     LATENCY HISTORY command / ROLE / WAIT 0 0 / WAIT x 1 / WAIT 1 -1 / WAIT 1 x / RANDOMKEY / INFO keyspace / INFO cluster / INFO nosuch
     OBJECT FREQ one / MEMORY USAGE one / SET one v / RANDOMKEY / INFO keyspace / OBJECT FREQ one / OBJECT ENCODING nokey / OBJECT NOSUCH one
     OBJECT ENCODING / MEMORY USAGE one SAMPLES -1 / MEMORY USAGE one FOO 1 / MEMORY USAGE / CONFIG SET nosuch 1 / CONFIG SET databases 99

@@ -139,6 +139,10 @@ impl Admin for Nobody {
         done(Response::Picture(vec![1]));
     }
 
+    fn inquire(self: Arc<Self>, question: Bytes, done: Done) {
+        done(Response::Inquired(question.to_vec()));
+    }
+
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done) {
         assert_eq!(caller, None);
         done(Response::Received(newcomer.to_vec()));
@@ -182,7 +186,7 @@ impl Gateway {
         };
         let service = Arc::new(service);
         Gateway {
-            native: Native::new(service.clone(), Arc::new(Nobody), limits),
+            native: Native::new(service.clone(), Arc::new(Nobody), limits, Arc::default()),
             service,
         }
     }
@@ -193,7 +197,7 @@ impl Gateway {
 
     fn raw(&self, payload: &Bytes) -> Bytes {
         let (sender, receiver) = mpsc::channel();
-        self.native.call(None, payload, Sent(sender));
+        self.native.call(None, None, payload, Sent(sender));
         receiver.try_recv().expect("answered at once")
     }
 
@@ -437,7 +441,7 @@ fn answers_may_come_late_and_in_any_order() {
             }
             .encode_frame(number, &mut frame);
             let payload = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
-            gateway.native.call(None, &payload, Sent(sender));
+            gateway.native.call(None, None, &payload, Sent(sender));
             receiver
         })
         .collect();

@@ -2,7 +2,9 @@
 
 use super::cursors::Cursors;
 use super::room::Room;
-use crate::service::Service;
+use crate::service::{Caller, Service};
+use crate::slow::SlowLog;
+use crate::top::Top;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +37,10 @@ pub struct RespOptions {
     pub write_timeout: Duration,
     /// Where it counts.
     pub counters: Arc<RespCounters>,
+    /// What SLOWLOG shows.
+    pub slow: Arc<SlowLog>,
+    /// Draws from the commands.
+    pub top: Arc<Top>,
 }
 
 impl Default for RespOptions {
@@ -50,6 +56,8 @@ impl Default for RespOptions {
             authentication_timeout: Duration::from_secs(10),
             write_timeout: Duration::from_secs(60),
             counters: Arc::default(),
+            slow: Arc::default(),
+            top: Arc::default(),
         }
     }
 }
@@ -161,6 +169,20 @@ impl Node {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .remove(&client.id);
+    }
+}
+
+impl Caller for Client {
+    fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    fn name(&self) -> String {
+        self.facts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .name
+            .clone()
     }
 }
 

@@ -25,7 +25,7 @@ use super::spec::Spec;
 use crate::kv::Answer;
 use crate::kv::command::EXEC_RULES;
 use crate::kv::growth::growth;
-use crate::service::{Kind, Request, Service};
+use crate::service::{Caller, Kind, Request, Service, Source};
 use bytes::{Bytes, BytesMut};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::{BTreeMap, VecDeque};
@@ -46,6 +46,7 @@ pub(super) struct Manner {
 /// See the module.
 pub(super) struct Pipeline {
     service: Arc<dyn Service>,
+    client: Arc<dyn Caller>,
     sink: Arc<dyn AnswerSink>,
     timeout: Duration,
     slots: VecDeque<Slot>,
@@ -123,12 +124,14 @@ impl Many {
 impl Pipeline {
     pub(super) fn new(
         service: Arc<dyn Service>,
+        client: Arc<dyn Caller>,
         sink: Arc<dyn AnswerSink>,
         timeout: Duration,
         share: Share,
     ) -> Pipeline {
         Pipeline {
             service,
+            client,
             sink,
             timeout,
             slots: VecDeque::new(),
@@ -400,7 +403,11 @@ impl Pipeline {
             sink: self.sink.clone(),
             number,
         };
-        self.service.submit(request, ticket);
+        let source = Source {
+            command: self.slots[self.position(number)].manner.spec.name,
+            client: Some(self.client.clone()),
+        };
+        self.service.submit_for(source, request, ticket);
     }
 
     /// Hands over what there is room for now. What the next reply needs goes in any case, or nothing would ever move.

@@ -53,6 +53,7 @@ impl Session {
         Session {
             pipeline: Pipeline::new(
                 node.service.clone(),
+                state.client.clone(),
                 sink,
                 node.options.request_timeout,
                 Share::new(node.room.clone()),
@@ -214,6 +215,9 @@ impl Session {
             true => queue(&mut call, handler),
             false => (handler.run)(&mut call),
         });
+        if outcome.is_ok() {
+            sample(&call);
+        }
         let work = outcome.unwrap_or_else(|refused| {
             call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
             call.out.truncate(start);
@@ -296,6 +300,21 @@ fn check(call: &Call<'_>) -> Result<(), Refused> {
     check_length("key", longest, call.node.options.key_bytes_max)?;
     let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
     check_length("argument", longest, call.node.options.value_bytes_max)
+}
+
+/// One of its keys stands for a command that is drawn.
+fn sample(call: &Call<'_>) {
+    let (top, keys) = (&call.node.options.top, || call.spec.keys_of(&call.arguments));
+    if let Some(key) = top
+        .draw()
+        .and_then(|drawn| keys().nth(drawn.checked_rem(keys().count())?))
+    {
+        top.note(
+            key,
+            call.spec.flags.contains(&"write"),
+            call.session.client.clone(),
+        );
+    }
 }
 
 /// The buffer for the next read: a large one that is empty is not kept.

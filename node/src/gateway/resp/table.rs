@@ -131,7 +131,7 @@ pub(super) static COMMANDS: &[Handler] = commands! {
     "setex" 4 [write denyoom] (1 1 1) string "Write a value that lives for so many seconds." => strings::setex;
     "setnx" 3 [write denyoom fast] (1 1 1) string "Write a value if the key does not exist." => strings::setnx;
     "setrange" 4 [write denyoom] (1 1 1) string "Overwrite part of a value." => strings::setrange;
-    "slowlog" -2 [] (0 0 0) server "Slow commands: none are kept." => tools::slowlog, {
+    "slowlog" -2 [] (0 0 0) server "The slow requests of this node." => tools::slowlog, {
         "get" -2 "help" 2 "len" 2 "reset" 2
     };
     "strlen" 2 [readonly fast] (1 1 1) string "The length of a value." => strings::strlen;

@@ -2,7 +2,9 @@
 //! that Redis gives when it has nothing either.
 
 use super::call::{Call, Outcome, wrong_arity};
+use super::reply::Reply;
 use crate::kv::number;
+use crate::slow::Slow;
 
 /// CLUSTER and what belongs to it: a client of Redis Cluster would look for keys at nodes by a rule that is not ours. Every node
 /// takes every key.
@@ -30,21 +32,56 @@ pub(super) fn module(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn slowlog(call: &mut Call<'_>) -> Outcome {
+    let log = &call.node.options.slow;
     match call.subcommand()? {
-        "get" if call.arguments.len() > 3 => return Err(wrong_arity("slowlog|get")),
-        "get"
-            if call.arguments.len() == 3
-                && number::parse(call.argument(2)).is_none_or(|count| count < -1) =>
-        {
-            return Err("ERR count should be greater than or equal to -1".into());
+        "get" => {
+            let count = match call.arguments.len() {
+                2 => Some(10),
+                3 => number::parse(call.argument(2)).filter(|count| *count >= -1),
+                _ => return Err(wrong_arity("slowlog|get")),
+            };
+            let count = count.ok_or("ERR count should be greater than or equal to -1")?;
+            let mut requests = log.requests();
+            requests.truncate(usize::try_from(count).unwrap_or(usize::MAX));
+            let mut reply = call.reply();
+            reply.array(requests.len());
+            requests.iter().for_each(|slow| write_slow(&mut reply, slow));
         }
-        "get" => call.reply().array(0),
         "help" => call.help(),
-        "len" => call.reply().integer(0),
-        "reset" => call.reply().ok(),
+        "len" => call.reply().integer(log.requests().len() as i64),
+        "reset" => {
+            log.take();
+            call.reply().ok();
+        }
         other => unreachable!("{other} is in the table"),
     }
     Ok(None)
+}
+
+/// The six fields of Redis: clients take no more. So what only we know stands in the place of the further arguments.
+fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
+    reply.array(6);
+    [slow.id, slow.at / 1000, slow.micros]
+        .into_iter()
+        .for_each(|number| reply.integer(number.cast_signed()));
+    let leader = slow
+        .leader
+        .map_or("no leader".to_owned(), |leader| format!("leader {leader}"));
+    let more = format!(
+        "({}; range {}, {leader}; {})",
+        slow.outcome,
+        slow.range,
+        slow.stages_text()
+    );
+    let words: Vec<&String> = [Some(&slow.command), slow.key.as_ref(), Some(&more)]
+        .into_iter()
+        .flatten()
+        .collect();
+    reply.array(words.len());
+    words.into_iter().for_each(|word| reply.bulk(word.as_bytes()));
+    // Jedis takes an address apart, whatever it is.
+    reply.bulk(slow.client.as_deref().unwrap_or("?:0").as_bytes());
+    reply.bulk(slow.client_name.as_deref().unwrap_or_default().as_bytes());
 }
 
 pub(super) fn role(call: &mut Call<'_>) -> Outcome {

@@ -1,0 +1,157 @@
+//! Questions that every node answers for itself. Whichever node is asked puts them to all others over its links, so a client needs to
+//! reach only one. Questions and answers are JSON: nodes of two versions skip what they do not know.
+
+use super::Overview;
+use crate::cluster::ANSWER_TIMEOUT;
+use crate::log;
+use bytes::Bytes;
+use multiraft::{GroupId, NodeId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+/// The first byte of a question between nodes, and of its answer. A node that does not know it answers with nothing.
+pub(crate) const INQUIRY: u8 = 5;
+/// A range with fewer requests per second is not used: its rates fade, and never reach 0.
+pub(super) const IDLE: f64 = 0.01;
+
+/// What can be asked, and what it is answered with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "camelCase")]
+pub(crate) enum Question {
+    /// `Stats`
+    Stats,
+    /// `Vec<Slow>`
+    Slow { reset: bool },
+    /// `Hottest`
+    Top,
+    /// `Vec<Setting>`
+    Options,
+    /// `Vec<Used>`, of the ranges that it leads.
+    Loads { idle: bool },
+    /// The log's level, after it was set to this filter on this node or on all.
+    LogLevel {
+        filter: Option<String>,
+        node: Option<u64>,
+    },
+}
+
+/// A range's id; its reads, writes and bytes written per second; its size.
+pub(super) type Used = (u64, [f32; 3], Option<u64>);
+
+/// Why a node has given no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Silence {
+    #[error("cannot be reached")]
+    Unreachable,
+    #[error("does not answer")]
+    NoAnswer,
+    #[error("has an older version, or is starting")]
+    #[serde(other)]
+    NotUnderstood,
+}
+
+/// What each node said, by its id.
+pub(crate) type Told<T> = BTreeMap<u64, Result<T, Silence>>;
+
+impl Overview {
+    /// Asks all nodes, for a second at most. Answers may be long, so they are made and read on other threads than the gateways'.
+    pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        question: &Question,
+    ) -> Told<T> {
+        let mut asked = JoinSet::new();
+        for member in self.members() {
+            let (answer, node) = (self.clone().ask(member.node, encode(question)), member.node);
+            asked.spawn(async move {
+                let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+                (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))
+            });
+        }
+        let mut told = Told::new();
+        while let Some(answer) = asked.join_next().await {
+            told.extend(answer);
+        }
+        let read =
+            |(node, answer): (u64, Result<Bytes, Silence>)| (node, answer.and_then(|answer| decode(&answer)));
+        let read = tokio::task::spawn_blocking(move || told.into_iter().map(read).collect());
+        read.await.unwrap_or_default()
+    }
+
+    /// Answers a node, which may be this one.
+    pub(crate) fn respond(self: Arc<Self>, question: Bytes, reply: impl FnOnce(Bytes) + Send + 'static) {
+        let answer = move |this: Arc<Self>| decode(&question).map(|question| this.answer(&question));
+        self.runtime
+            .clone()
+            .spawn_blocking(move || reply(answer(self).unwrap_or_default()));
+    }
+
+    async fn ask(self: Arc<Self>, node: NodeId, question: Bytes) -> Result<Bytes, Silence> {
+        let (waiter, answer) = oneshot::channel();
+        if node == self.node {
+            self.clone()
+                .respond(question, |answer| drop(waiter.send(Some(answer))));
+        } else {
+            let transport = self.transport.upgrade().ok_or(Silence::Unreachable)?;
+            transport.call(node, question, |answer| drop(waiter.send(answer.ok())));
+        }
+        match answer.await {
+            Ok(Some(answer)) => Ok(answer),
+            _ if self.is_live(node) => Err(Silence::NoAnswer),
+            _ => Err(Silence::Unreachable),
+        }
+    }
+
+    fn answer(&self, question: &Question) -> Bytes {
+        match question {
+            Question::Stats => encode(&self.stats()),
+            Question::Slow { reset: false } => encode(&self.slow.requests()),
+            Question::Slow { reset: true } => encode(&self.slow.take()),
+            Question::Top => encode(&self.top.hottest(Instant::now())),
+            Question::Options => encode(&self.options.settings),
+            Question::Loads { idle } => encode(&self.used(*idle)),
+            Question::LogLevel { filter, node } => {
+                let is_meant = node.is_none_or(|node| node == self.node.0);
+                filter
+                    .iter()
+                    .filter(|_| is_meant)
+                    .for_each(|filter| log::set_level(filter));
+                encode(&log::level())
+            }
+        }
+    }
+
+    /// The ranges that this node leads; with those that are idle, or without.
+    pub(super) fn used(&self, idle: bool) -> Vec<Used> {
+        let rates = self.loads.rates().into_iter();
+        let rates = rates.filter(|(_, load)| idle || load.reads + load.writes >= IDLE);
+        let led = rates.filter(|(group, _)| *group != GroupId::META && self.view.leads(*group).is_some());
+        let rate = |rate: f64| if rate < IDLE { 0.0 } else { rate as f32 };
+        led.map(|(group, load)| {
+            (
+                group.0,
+                [load.reads, load.writes, load.written].map(rate),
+                load.bytes,
+            )
+        })
+        .collect()
+    }
+}
+
+fn encode(said: &impl Serialize) -> Bytes {
+    let mut bytes = vec![INQUIRY];
+    serde_json::to_writer(&mut bytes, said).expect("plain data always has a JSON form");
+    bytes.into()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Silence> {
+    let said = bytes
+        .strip_prefix(&[INQUIRY])
+        .and_then(|said| serde_json::from_slice(said).ok());
+    said.ok_or(Silence::NotUnderstood)
+}

@@ -1,0 +1,124 @@
+//! How a node does, in the figures that are asked for in an incident: a row of `flotilla node stats`, and of the page.
+
+use super::Overview;
+use super::troubles::Counts;
+use crate::cluster::fitness::described;
+use crate::metrics::tally::Tally;
+use crate::start::memory;
+use multiraft::GroupId;
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Rates, percentiles and refusals are of the last minute. Sent as JSON, so fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Stats {
+    pub(crate) version: String,
+    pub(crate) commit: String,
+    pub(crate) uptime_seconds: u64,
+    /// Why it lets others lead; empty: it does not.
+    pub(crate) unfit: String,
+    /// What `/readyz` finds fault with in its files.
+    pub(crate) failed_checks: Vec<String>,
+    /// Of the clients at its gateways.
+    pub(crate) requests_per_second: f64,
+    pub(crate) read_p99_seconds: Option<f64>,
+    pub(crate) write_p99_seconds: Option<f64>,
+    pub(crate) log_write_p99_seconds: Option<f64>,
+    pub(crate) cpu_cores: f64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) memory_limit_bytes: u64,
+    pub(crate) state_bytes: u64,
+    pub(crate) disk_free_bytes: u64,
+    pub(crate) disk_bytes: u64,
+    pub(crate) log_used_bytes: u64,
+    pub(crate) log_bytes: u64,
+    /// Requests that were not answered, by the label `code` of the metrics.
+    pub(crate) refused: BTreeMap<String, u64>,
+    /// The most entries that each other node lacks of a range that this one leads.
+    pub(crate) behind: BTreeMap<u64, u64>,
+    pub(crate) barred: u64,
+    /// Damage that its scrubber has found since the start.
+    pub(crate) scrub_errors: u64,
+    pub(crate) ranges_needing_it: u64,
+    /// Of the whole cluster, as it sees them.
+    pub(crate) ranges: Counts,
+    pub(crate) meta_leader: Option<u64>,
+    /// In milliseconds since 1970.
+    pub(crate) certificate_ends: u64,
+    pub(crate) ca_ends: u64,
+    pub(crate) clock_ahead_seconds: f64,
+    pub(crate) log_level: String,
+}
+
+/// What was counted until some moment.
+#[derive(Clone)]
+pub(super) struct Mark {
+    at: Instant,
+    cpu: Duration,
+    tally: Tally,
+}
+
+impl Overview {
+    pub(super) fn mark(&self) -> Mark {
+        Mark {
+            at: Instant::now(),
+            cpu: Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default(),
+            tally: self.metrics.tally(),
+        }
+    }
+
+    pub(super) fn stats(&self) -> Stats {
+        let (now, sight, tls) = (self.mark(), self.sight(), &self.metrics.tls);
+        let before = self.past().marks.front().cloned().unwrap_or_else(|| now.clone());
+        let (tally, seconds) = (
+            now.tally.since(&before.tally),
+            (now.at - before.at).as_secs_f64().max(1.0),
+        );
+        let store = self
+            .store
+            .upgrade()
+            .map(|store| store.stats())
+            .unwrap_or_default();
+        let (ranges, ranges_needing_it) = self.count_troubles(&sight);
+        let past = self.past();
+        let (behind, failed_checks, disk_bytes) =
+            (past.behind.clone(), past.failed_checks.clone(), past.disk_bytes);
+        drop(past);
+        Stats {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: crate::COMMIT.to_owned(),
+            uptime_seconds: self.started.elapsed().as_secs(),
+            unfit: described(self.gatherer.fitness.condition().faults),
+            failed_checks,
+            requests_per_second: tally.requests() as f64 / seconds,
+            read_p99_seconds: tally.reads.p99(),
+            write_p99_seconds: tally.writes.p99(),
+            log_write_p99_seconds: tally.log_writes.p99(),
+            cpu_cores: now.cpu.saturating_sub(before.cpu).as_secs_f64() / seconds,
+            memory_bytes: memory::resident(),
+            memory_limit_bytes: memory::allowed(),
+            state_bytes: store.redb_bytes,
+            disk_free_bytes: store.free_bytes,
+            disk_bytes,
+            log_used_bytes: store.ring_used_bytes,
+            log_bytes: store.ring_bytes,
+            refused: tally
+                .refused()
+                .map(|(code, count)| (code.to_owned(), count))
+                .collect(),
+            behind,
+            barred: self.audits.barred().len() as u64,
+            scrub_errors: store.scrub_errors,
+            ranges_needing_it,
+            ranges,
+            meta_leader: self.leader_in(&sight, GroupId::META).map(|node| node.0),
+            certificate_ends: tls.node_expiry.get().unsigned_abs().saturating_mul(1000),
+            ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),
+            clock_ahead_seconds: self.metrics.clock.ahead.get(),
+            log_level: crate::log::level(),
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Puts a question to all nodes, through the one that is connected (`admin/inquiry.rs`).
+
+use super::connect::{ConnectArguments, failure, with_client};
+use super::order::is_foreign;
+use crate::admin::inquiry::{Question, Silence, Told};
+use crate::exit::{Code, Failure};
+use flotilla_client::{Client, Error};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+pub(super) fn all<T: DeserializeOwned>(
+    connection: &ConnectArguments,
+    question: &Question,
+) -> Result<Told<T>, Failure> {
+    with_client(connection, async |client| through(&client, question).await)
+}
+
+pub(super) async fn through<T: DeserializeOwned>(
+    client: &Client,
+    question: &Question,
+) -> Result<Told<T>, Failure> {
+    let older = || {
+        Failure::new(
+            Code::Failed,
+            "the node that answers has another version, which does not know this question",
+        )
+        .hint("ask one of this version, with --endpoints")
+    };
+    let question = serde_json::to_vec(question).expect("plain data always has a JSON form");
+    match client.inquire(&question).await {
+        Ok(told) => serde_json::from_slice(&told).map(understood).map_err(|_| older()),
+        Err(Error::BadRequest(why)) if is_foreign(&why) => Err(older()),
+        Err(error) => Err(failure(error)),
+    }
+}
+
+/// One answer that is not what it should be does not spoil the others.
+fn understood<T: DeserializeOwned>(told: Told<Value>) -> Told<T> {
+    let read = |answer: Value| serde_json::from_value(answer).map_err(|_| Silence::NotUnderstood);
+    told.into_iter()
+        .map(|(node, answer)| (node, answer.and_then(read)))
+        .collect()
+}
+
+/// What the others said was shown: fails if some node said nothing.
+pub(super) fn complete<T>(told: &Told<T>) -> Result<(), Failure> {
+    let silent = told
+        .iter()
+        .filter_map(|(node, answer)| Some(format!("node {node} {}", answer.as_ref().err()?)));
+    match silent.collect::<Vec<_>>().join("; ") {
+        none if none.is_empty() => Ok(()),
+        some => Err(Failure::new(
+            Code::NotHealthy,
+            format!("not all nodes have answered: {some}"),
+        )),
+    }
+}

@@ -1,0 +1,139 @@
+//! `flotilla top`: the hottest keys, tags and clients, summed over the gateways of all nodes.
+
+use super::connect::ConnectArguments;
+use super::inquire;
+use super::output::{self, Align, Format, json_list, table};
+use super::watch::WatchArguments;
+use crate::admin::inquiry::Question;
+use crate::exit::Failure;
+use crate::top::{Hot, Hottest};
+use clap::Args;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Args)]
+pub(super) struct TopArguments {
+    /// How many of each to show.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
+    limit: u32,
+    /// Show it once, also on a terminal, where it is repeated until Ctrl-C.
+    #[arg(long, conflicts_with = "watch")]
+    once: bool,
+    #[command(flatten)]
+    watch: WatchArguments,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+pub(super) fn run(arguments: &TopArguments, output: Format) -> Result<(), Failure> {
+    let watch = match arguments.once || output == Format::Json {
+        true => arguments.watch.clone(),
+        false => arguments.watch.on_terminal(),
+    };
+    watch.run(output, || {
+        let told = inquire::all::<Hottest>(&arguments.connection, &Question::Top)?;
+        let each: Vec<&Hottest> = told.values().flatten().collect();
+        output::print(&render(&sum(&each, arguments.limit as usize), output));
+        inquire::complete(&told)
+    })
+}
+
+fn sum(each: &[&Hottest], limit: usize) -> Hottest {
+    let of = |kind: fn(&Hottest) -> &Vec<Hot>| {
+        let mut sums: BTreeMap<(&str, u64), Hot> = BTreeMap::new();
+        for hot in each.iter().flat_map(|hottest| kind(hottest)) {
+            let add =
+                |sum: &mut Hot| (sum.reads, sum.writes) = (sum.reads + hot.reads, sum.writes + hot.writes);
+            sums.entry((&hot.name, hot.hash))
+                .and_modify(add)
+                .or_insert_with(|| hot.clone());
+        }
+        let mut sums: Vec<Hot> = sums.into_values().collect();
+        sums.sort_by(|one, other| other.requests().total_cmp(&one.requests()));
+        sums.truncate(limit);
+        sums
+    };
+    Hottest {
+        all: each.iter().map(|hottest| hottest.all).sum(),
+        keys: of(|hottest| &hottest.keys),
+        tags: of(|hottest| &hottest.tags),
+        clients: of(|hottest| &hottest.clients),
+    }
+}
+
+fn render(hottest: &Hottest, output: Format) -> String {
+    let kinds = [
+        ("KEY", &hottest.keys),
+        ("TAG", &hottest.tags),
+        ("CLIENT", &hottest.clients),
+    ];
+    let share = |hot: &Hot| hot.requests() / hottest.all;
+    if output == Format::Json {
+        let items = kinds
+            .into_iter()
+            .flat_map(|(kind, all)| all.iter().map(move |hot| (kind, hot)));
+        let item = |(kind, hot): (&str, &Hot)| {
+            json!({
+                "kind": kind.to_lowercase(),
+                "name": hot.name,
+                "readsPerSecond": hot.reads,
+                "writesPerSecond": hot.writes,
+                "share": share(hot),
+            })
+        };
+        return json_list("HotList", items.map(item).collect());
+    }
+    let list = |(kind, all): (&'static str, &Vec<Hot>)| {
+        let columns = [
+            ("SHARE", Align::Right),
+            ("READS/S", Align::Right),
+            ("WRITES/S", Align::Right),
+            (kind, Align::Left),
+        ];
+        let cells = |hot: &Hot| {
+            let figures = [
+                format!("{:.1}%", share(hot) * 100.0),
+                format!("{:.1}", hot.reads),
+                format!("{:.1}", hot.writes),
+            ];
+            figures.into_iter().chain([hot.name.clone()]).collect()
+        };
+        match all.is_empty() {
+            true => format!("no {} stands out", kind.to_lowercase()),
+            false => table(&columns, all.iter().map(cells).collect()),
+        }
+    };
+    let all = format!(
+        "{:.0} commands with a key per second, from samples of the last 10 s",
+        hottest.all
+    );
+    [all]
+        .into_iter()
+        .chain(kinds.map(list))
+        .collect::<Vec<_>>()
+        .join("\n\n")
+}
+
+#[test]
+fn what_is_warm_at_two_nodes_is_hotter_than_what_is_hot_at_one() {
+    let hottest = |keys: &[(&str, u64, f64)]| {
+        let hot = |&(name, hash, reads): &(&str, u64, f64)| Hot {
+            name: name.to_owned(),
+            hash,
+            reads,
+            writes: 0.0,
+        };
+        Hottest {
+            keys: keys.iter().map(hot).collect(),
+            ..Hottest::default()
+        }
+    };
+    let each = [
+        hottest(&[("long...", 1, 5.0), ("warm", 2, 3.0)]),
+        hottest(&[("long...", 3, 4.0), ("warm", 2, 3.0)]),
+    ];
+    assert_eq!(
+        sum(&each.each_ref(), 2),
+        hottest(&[("warm", 2, 6.0), ("long...", 1, 5.0)])
+    );
+}

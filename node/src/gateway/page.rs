@@ -1,0 +1,162 @@
+//! The page at `/ui/`: three files that are compiled in, and the JSON that they show. It changes nothing.
+//!
+//! It shows the keys at which ranges begin, so by default only the machine itself gets it, also where the port is open for Prometheus.
+//! The host that a browser names is checked, too: any web site can make its own name stand for a loopback address.
+
+use crate::admin::Overview;
+use crate::options::PageAccess;
+use axum::Router;
+use axum::extract::{ConnectInfo, RawQuery, Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// What the page shows, and to whom. The default one has nothing to show.
+#[derive(Clone, Default)]
+pub struct Page {
+    pub(crate) access: PageAccess,
+    /// None: the node belongs to no cluster yet.
+    pub(crate) overview: Option<Arc<Overview>>,
+}
+
+pub(super) fn routes(page: Page) -> Router {
+    let file =
+        |kind: &'static str, text: &'static str| get(async move || ([(header::CONTENT_TYPE, kind)], text));
+    Router::new()
+        .route("/ui", get(async || Redirect::temporary("ui/")))
+        .route(
+            "/ui/",
+            file("text/html; charset=utf-8", include_str!("page/index.html")),
+        )
+        .route(
+            "/ui/app.js",
+            file("text/javascript; charset=utf-8", include_str!("page/app.js")),
+        )
+        .route(
+            "/ui/style.css",
+            file("text/css; charset=utf-8", include_str!("page/style.css")),
+        )
+        .route("/ui/cluster.json", get(cluster))
+        .route("/ui/ranges.json", get(ranges))
+        .route("/ui/heat.json", get(heat))
+        .route_layer(from_fn_with_state(page.access, guard))
+        .with_state(page.overview)
+}
+
+async fn guard(
+    State(access): State<PageAccess>,
+    ConnectInfo(caller): ConnectInfo<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let host = request
+        .headers()
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok());
+    let mut response = match refusal(access, caller.ip(), host) {
+        Some(why) => (StatusCode::FORBIDDEN, why).into_response(),
+        None => next.run(request).await,
+    };
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'static str> {
+    let is_loopback = |address: IpAddr| address.to_canonical().is_loopback();
+    let host = host.and_then(|host| host.parse::<Authority>().ok());
+    let is_local = host.is_some_and(|host| {
+        let name = host.host().trim_matches(['[', ']']);
+        name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(is_loopback)
+    });
+    match access {
+        PageAccess::Any => None,
+        PageAccess::Loopback if is_local && is_loopback(caller) => None,
+        PageAccess::Loopback => Some(
+            "this page is shown only on the node's own machine, as localhost: forward its port with `ssh -L`, or set page.access to any\n",
+        ),
+        PageAccess::None => Some("this page is switched off: page.access is none\n"),
+    }
+}
+
+type Shown = State<Option<Arc<Overview>>>;
+
+async fn cluster(State(overview): Shown) -> Response {
+    let Some(overview) = overview else {
+        return json(None);
+    };
+    json(overview.cluster_json().await)
+}
+
+async fn ranges(State(overview): Shown) -> Response {
+    let Some(overview) = overview else {
+        return json(None);
+    };
+    json(overview.ranges_json().await)
+}
+
+async fn heat(State(overview): Shown, RawQuery(query): RawQuery) -> Response {
+    let of_hours = match query.as_deref() {
+        None | Some("span=minutes") => false,
+        Some("span=hours") => true,
+        Some(_) => {
+            return (StatusCode::BAD_REQUEST, "ask for ?span=minutes or ?span=hours\n").into_response();
+        }
+    };
+    let write = move || Some(overview?.heat_json(of_hours).to_string());
+    json(tokio::task::spawn_blocking(write).await.ok().flatten())
+}
+
+fn json(text: Option<String>) -> Response {
+    match text {
+        Some(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
+        None => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this node belongs to no cluster yet\n",
+        )
+            .into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn by_default_both_the_caller_and_the_host_it_names_must_be_this_machine() {
+        let is_shown = |access, caller: &str, host| refusal(access, caller.parse().unwrap(), host).is_none();
+        for (caller, host) in [
+            ("127.0.0.1", "localhost:7401"),
+            ("::1", "[::1]:9"),
+            ("::ffff:127.0.0.1", "127.0.0.1"),
+        ] {
+            assert!(
+                is_shown(PageAccess::Loopback, caller, Some(host)),
+                "{caller} {host}"
+            );
+            assert!(!is_shown(PageAccess::None, caller, Some(host)));
+        }
+        for (caller, host) in [
+            ("192.0.2.1", Some("localhost")),
+            ("127.0.0.1", Some("localhost.example:7401")),
+            ("127.0.0.1", None),
+        ] {
+            assert!(!is_shown(PageAccess::Loopback, caller, host), "{caller} {host:?}");
+            assert!(is_shown(PageAccess::Any, caller, host));
+        }
+    }
+}

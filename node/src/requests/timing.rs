@@ -1,0 +1,105 @@
+//! What is noted of a request when it ends: it is counted, the stages of some writes go into the metrics, and a slow one into the slow
+//! log.
+
+use super::open::Place;
+use super::{Shared, code_of, op_of};
+use crate::cluster::clocks::wall_clock;
+use crate::kv::Touched;
+use crate::metrics::{Api, Stage};
+use crate::service::{Kind, Source};
+use crate::slow::{Slow, shortened};
+use bytes::Bytes;
+use multiraft::{GroupId, Outcome};
+use std::time::{Duration, Instant};
+
+/// The way that a request went.
+pub(super) struct Way<'a> {
+    pub(super) api: Api,
+    pub(super) source: &'a Source,
+    pub(super) kind: Kind,
+    pub(super) payload: &'a Bytes,
+    pub(super) group: GroupId,
+    pub(super) submitted: Instant,
+    /// When it went where it is.
+    pub(super) dispatched: Instant,
+    pub(super) place: Place,
+}
+
+impl Shared {
+    pub(super) fn note_end(&self, way: &Way<'_>, outcome: &Outcome) {
+        let (took, metrics) = ((self.now)() - way.submitted, &self.metrics);
+        metrics
+            .requests
+            .finished(way.api, op_of(way.kind), code_of(outcome), took);
+        let is_answered = matches!(outcome, Outcome::Answered(_));
+        if is_answered
+            && (way.kind, way.place) == (Kind::Write, Place::Here)
+            && self.trace(way.group).is_sampled()
+        {
+            let stages = self
+                .trace(way.group)
+                .stages((way.group, way.payload), way.dispatched, true);
+            if stages.len() == Stage::ALL.len() {
+                stages
+                    .into_iter()
+                    .for_each(|(stage, took)| metrics.stages.observe(stage, took));
+            }
+        }
+        if self.slow.is_slow(took)
+            && let Some(slow) = self.describe(way, outcome, took)
+        {
+            metrics.requests.slow[op_of(way.kind) as usize].inc();
+            self.slow.note(slow);
+        }
+    }
+
+    /// None: it is no client's. Of what other nodes send, that is told by the keys.
+    fn describe(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Option<Slow> {
+        let touched = match way.kind {
+            Kind::Read => Touched::by_query(way.payload, 0),
+            Kind::Write => Touched::by_command(way.payload, 0),
+        };
+        let is_foreign = way.api == Api::Peer && (touched.is_none() || way.group == GroupId::META);
+        if way.api == Api::Internal || is_foreign {
+            return None;
+        }
+        let (client, stages) = (way.source.client.as_ref(), self.stages_of(way, outcome, took));
+        let stages = stages
+            .into_iter()
+            .map(|(name, took)| (name.to_owned(), took.as_micros() as u64));
+        Some(Slow {
+            id: 0,
+            at: wall_clock(),
+            micros: took.as_micros() as u64,
+            command: way.source.command.to_uppercase(),
+            key: touched.map(|touched| shortened(touched.first)),
+            outcome: code_of(outcome).name().to_owned(),
+            range: way.group.0,
+            node: self.node.0,
+            leader: (!matches!(way.place, Place::Waiting(_))).then(|| self.node_at(way.place).0),
+            client: client.map(|client| client.address().to_string()),
+            client_name: client.map(|client| client.name()).filter(|name| !name.is_empty()),
+            stages: stages.collect(),
+        })
+    }
+
+    /// What came before it was sent for the last time is `route`: refusals, and the waits after them.
+    fn stages_of(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Vec<(&'static str, Duration)> {
+        let route = way.dispatched - way.submitted;
+        let rest = took.saturating_sub(route);
+        let last = match (way.place, way.kind) {
+            (Place::Waiting(_), _) => return vec![("route", took)],
+            (Place::At(_), _) => vec![("forward", rest)],
+            (Place::Here, Kind::Read) => vec![("read", rest)],
+            (Place::Here, Kind::Write) => {
+                let (trace, is_answered) = (self.trace(way.group), matches!(outcome, Outcome::Answered(_)));
+                match &trace.stages((way.group, way.payload), way.dispatched, is_answered)[..] {
+                    [] => vec![("write", rest)],
+                    stages => stages.iter().map(|(stage, took)| (stage.name(), *took)).collect(),
+                }
+            }
+        };
+        let first = (!route.is_zero()).then_some(("route", route));
+        first.into_iter().chain(last).collect()
+    }
+}

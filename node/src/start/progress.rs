@@ -1,0 +1,62 @@
+//! Tells the log what a start or a stop is busy with, once it takes longer than usual.
+
+use multiraft::NodeId;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
+/// Until the first line, and between two.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Tells until it is dropped.
+pub(super) struct Progress(Sender<&'static str>);
+
+impl Progress {
+    /// `what` is "starting" or "stopping".
+    pub(super) fn begin(node: NodeId, what: &'static str, step: &'static str) -> Progress {
+        let (steps, told) = channel();
+        let tell = move |step, took: Duration| {
+            tracing::info!(node = node.0, seconds = took.as_secs(), "still {what}: {step}");
+        };
+        let thread = std::thread::Builder::new().name("progress".to_owned());
+        // Without a thread, all goes on in silence.
+        let _ = thread.spawn(move || follow(step, &told, PAUSE, tell));
+        Progress(steps)
+    }
+
+    /// It is busy with this now.
+    pub(super) fn step(&self, step: &'static str) {
+        let _ = self.0.send(step); // there may be no thread
+    }
+}
+
+fn follow(
+    mut step: &'static str,
+    steps: &Receiver<&'static str>,
+    pause: Duration,
+    mut tell: impl FnMut(&'static str, Duration),
+) {
+    let begun = Instant::now();
+    let mut next = begun + pause;
+    loop {
+        match steps.recv_timeout(next.saturating_duration_since(Instant::now())) {
+            Ok(another) => step = another,
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) => {
+                tell(step, begun.elapsed());
+                next = Instant::now() + pause;
+            }
+        }
+    }
+}
+
+#[test]
+fn the_step_that_takes_long_is_told_and_nothing_after_the_end() {
+    let (steps, taken) = channel();
+    steps.send("second").unwrap();
+    let (mut steps, mut told) = (Some(steps), Vec::new());
+    follow("first", &taken, Duration::from_millis(1), |step, _| {
+        told.push(step);
+        steps = None;
+    });
+    assert_eq!(told, ["second"]);
+}
