@@ -12,11 +12,14 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-const OPTIONS: [&str; 4] = [
+const OPTIONS: [&str; 6] = [
     "--storage-ring-bytes=16MiB",
     "--storage-memtable-bytes=1MiB",
     "--storage-cache-bytes=4MiB",
     "--limits-request-timeout=2s",
+    // With the defaults, a machine that is starved of CPU keeps electing, and no scene comes to rest.
+    "--raft-election-timeout-min=1s",
+    "--raft-election-timeout-max=1500ms",
 ];
 
 #[test]
