@@ -11,6 +11,7 @@ use crate::descriptor::RangeDescriptor;
 use crate::health::Kind;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use multiraft::{GroupId, Status};
+use rustix::fs::StatVfs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -117,7 +118,13 @@ impl Overview {
                 let checks = this.health.report(Kind::Ready).text;
                 let failed = checks.lines().filter(|line| line.starts_with("[-]data"));
                 let mut past = this.past();
-                past.disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+                // Without what is reserved for others, so that it is as full as `df` says.
+                let blocks = |disk: &StatVfs| {
+                    disk.f_blocks
+                        .saturating_sub(disk.f_bfree)
+                        .saturating_add(disk.f_bavail)
+                };
+                past.disk_bytes = disk.map_or(0, |disk| blocks(&disk).saturating_mul(disk.f_frsize));
                 past.failed_checks = failed.map(|line| line.replace("[-]", "")).collect();
             };
             let _ = tokio::task::spawn_blocking(look).await; // an error: the node stops

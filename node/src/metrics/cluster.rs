@@ -136,7 +136,7 @@ impl Maker<'_> {
             hottest: ["key", "tag", "client"].map(|what| hottest.with_label_values(&[what])),
             disk_bytes: self.gauge(
                 "flotilla_storage_disk_bytes",
-                "Size of the state file's file system; 0: not known.",
+                "Used and available bytes of the state file's file system, as `df` counts them; 0: not known.",
             ),
             memtable_limit: self.gauge(
                 "flotilla_storage_memtable_limit_bytes",
