@@ -10,6 +10,8 @@
 //!   until there is room. A follower that took everything would fill the reserve that its elections need as soon as a checkpoint
 //!   stalls. An append with a command that this node's log can never take is dropped, too: the replica stays behind, but the
 //!   process lives.
+//! * The last entry of a turn may take more memory than is left. A worker's share may be smaller than one entry, and then no checkpoint
+//!   would ever make room for it.
 //!
 //! Entries without a command (a new leader's first, membership changes) are never refused: the reserve is for them.
 
@@ -23,7 +25,7 @@ use std::time::Duration;
 pub struct Room {
     /// Bytes of entries that fit into the log before its reserve.
     pub log_bytes: u64,
-    /// Bytes by which the applied state may grow in memory.
+    /// Bytes by which the applied state may grow in memory. One entry may go beyond it.
     pub memory_bytes: u64,
     /// Space on disk.
     pub space: Space,
@@ -135,7 +137,7 @@ impl Allowance {
         } else if log > self.room.log_bytes {
             self.refusals.log += 1;
             return Err(Refusal::Overloaded);
-        } else if memory > self.room.memory_bytes {
+        } else if self.room.memory_bytes == 0 {
             self.refusals.memory += 1;
             return Err(Refusal::Overloaded);
         }
@@ -160,7 +162,7 @@ impl Allowance {
                 self.refusals.appends_too_large += 1;
             } else if self.room.space == Space::Gone || (growth > 0 && self.room.space == Space::Low) {
                 self.refusals.appends_space += 1;
-            } else if log > self.room.log_bytes || memory > self.room.memory_bytes {
+            } else if log > self.room.log_bytes || self.room.memory_bytes == 0 {
                 self.refusals.appends_full += 1;
             } else {
                 self.take(log, memory);
@@ -178,7 +180,7 @@ impl Allowance {
 
     fn take(&mut self, log: u64, memory: u64) {
         self.room.log_bytes -= log;
-        self.room.memory_bytes -= memory;
+        self.room.memory_bytes = self.room.memory_bytes.saturating_sub(memory);
     }
 
     /// Whether every quorum needs a node that is short of space.
@@ -238,8 +240,8 @@ mod tests {
             memory_bytes: each,
             ..Room::UNBOUNDED
         });
-        assert_eq!(memory.admit_proposal(&three(), 1, each), Err(Refusal::Overloaded));
-        assert_eq!(memory.admit_proposal(&three(), 100, 0), Ok(()));
+        assert_eq!(memory.admit_proposal(&three(), 1, 100), Ok(()));
+        assert_eq!(memory.admit_proposal(&three(), 1, 0), Err(Refusal::Overloaded));
         assert_eq!(memory.refusals.memory, 1);
     }
 
@@ -310,12 +312,24 @@ mod tests {
     #[test]
     fn of_many_entries_those_are_taken_that_there_is_room_for() {
         let mut memory = with(Room {
-            memory_bytes: 1000 + 3 * ENTRY_ROOM_OVERHEAD,
+            memory_bytes: 2 * (400 + ENTRY_ROOM_OVERHEAD),
             ..Room::UNBOUNDED
         });
         let entries: Vec<Entry> = (0..5).map(|_| command(1)).collect();
         assert_eq!(memory.append(&entries, 100, |_| 400), 2);
         assert_eq!(memory.append(&entries, 100, |_| 400), 0);
+    }
+
+    #[test]
+    fn an_entry_larger_than_a_workers_share_of_memory_is_taken_alone() {
+        let small = || {
+            with(Room {
+                memory_bytes: 10,
+                ..Room::UNBOUNDED
+            })
+        };
+        assert_eq!(small().append(&[command(100), command(1)], 100, |_| 0), 1);
+        assert_eq!(small().admit_proposal(&three(), 100, 0), Ok(()));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the system around a node lacks: open files, a reader of the log.
+//! What the system around a node lacks: open files, memory, a reader of the log.
 
 use flotilla_tests::cluster::{Cluster, PATIENCE, get, wait_until};
 use rustix::fs::{Mode, OFlags, mkfifoat};
@@ -66,4 +66,17 @@ fn a_log_that_nobody_reads_holds_no_node_up() {
     let node = &mut cluster.nodes[0];
     assert_eq!(ping(node.resp_port).1, "+PONG\r\n");
     assert_eq!(node.stop().code(), Some(0));
+}
+
+#[test]
+fn a_value_larger_than_a_workers_share_of_the_memtables_is_written() {
+    let flags = ["--workers", "8", "--storage-memtable-bytes", "1MiB"];
+    let cluster = Cluster::start(3, 1, &flags);
+    let address = format!("redis://127.0.0.1:{}/", cluster.nodes[0].resp_port);
+    let mut connection = redis::Client::open(address).unwrap().get_connection().unwrap();
+    let written = redis::cmd("SET")
+        .arg("key")
+        .arg(vec![7_u8; 1 << 20])
+        .exec(&mut connection);
+    assert_eq!(written, Ok(()));
 }
