@@ -13,9 +13,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use transport_quic::Transport;
 
-/// Who is heard so often is there: heartbeats come once a second.
-const LIVE: Duration = Duration::from_secs(5);
-
 /// Where the picture comes from.
 pub(crate) struct Gatherer {
     pub(crate) node: NodeId,
@@ -74,12 +71,11 @@ impl Gatherer {
         };
         let is_there = id == self.node || is_linked();
         let silent = match heard {
-            _ if is_there => Duration::ZERO,
             Some(heard) => heard.asked.elapsed(),
             None => self.started.elapsed(),
         };
         let health = match silent {
-            _ if silent < LIVE && (heard.is_some() || is_there) => Health::Live,
+            _ if is_there => Health::Live,
             _ if silent < self.dead_after => Health::Silent(silent.as_secs()),
             _ => Health::Dead,
         };

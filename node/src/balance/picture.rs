@@ -47,7 +47,7 @@ impl Node {
 /// Whether a node is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// It was heard a moment ago.
+    /// There is a link to it.
     Live,
     /// Not heard for so many seconds. It may come back.
     Silent(u64),

@@ -328,7 +328,10 @@ impl<L: Local> Replicator<L> {
             }
             Step::HandOver(heir) => {
                 let now = self.local.now();
-                if task.may_ask(now)? && self.local.transfer(group, heir).await.is_ok() {
+                if task.may_ask(now)?
+                    && self.answers(status, heir).await
+                    && self.local.transfer(group, heir).await.is_ok()
+                {
                     (task.hand_overs, task.asked) = (task.hand_overs + 1, Some(now));
                 }
                 return Ok(());
@@ -374,6 +377,15 @@ impl<L: Local> Replicator<L> {
         if let Some(operation) = operation.filter(|_| is_due) {
             task.told = Some(now);
             let _ = self.client.progress(operation.id, step.to_owned()).await;
+        }
+    }
+
+    /// Whether a replica's node answers at this moment. A link outlives its node by seconds, and a range takes no write while it waits
+    /// for an heir.
+    async fn answers(&self, status: &Status, replica: ReplicaId) -> bool {
+        match status.membership.nodes.get(&replica) {
+            Some(home) => self.local.reaches(*home, &BTreeSet::new()).await,
+            None => false,
         }
     }
 
