@@ -22,7 +22,7 @@ use crate::cluster::join::{self, Reception};
 use crate::descriptor::RangeDescriptor;
 use crate::gateway::native::{Admin, Done};
 use crate::health::{Health, Kind};
-use crate::meta::{Fleet, Ids, Member, MetaClient, NodeState, Placement};
+use crate::meta::{Failed, Fleet, Ids, Member, MetaClient, NodeState, Placement, Refused};
 use crate::metrics::Metrics;
 use crate::options::NodeOptions;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
@@ -247,6 +247,10 @@ impl Admin for Overview {
                 Ok(picture) => Response::Picture(
                     postcard::to_stdvec(&picture).expect("plain data always has a byte form"),
                 ),
+                Err(Failed::Refused(Refused::Undecodable)) => {
+                    let why = "the meta group is led by a node of an older version: upgrade all nodes first";
+                    Response::Rejected(Rejection::BadRequest(why.to_owned()))
+                }
                 Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
             });
         });

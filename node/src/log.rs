@@ -93,8 +93,9 @@ pub(crate) fn set_level(wanted: &str) {
     if let (Some((level, reload)), Ok(filter)) = (&mut *kept, EnvFilter::try_new(wanted))
         && level != wanted
     {
-        tracing::info!(from = level, to = wanted, "the level of this log is changed");
+        tracing::info!(from = level, to = wanted, "the level of this log is to change");
         if reload(filter) {
+            tracing::info!(level = wanted, "this log has another level");
             wanted.clone_into(level);
         }
     }

@@ -139,7 +139,10 @@ impl Requests {
     /// Counts one finished request.
     pub fn finished(&self, api: Api, op: Op, code: Code, took: Duration) {
         self.total[api as usize][op as usize][code as usize].inc();
-        self.duration[op as usize].observe(took.as_secs_f64());
+        // The node's own wait for the first leaders, which would make it look slow after every start.
+        if api != Api::Internal {
+            self.duration[op as usize].observe(took.as_secs_f64());
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use transport_quic::CallError;
 
 /// The first byte of a question between nodes, and of its answer. A node that does not know it answers with nothing.
 pub(crate) const INQUIRY: u8 = 5;
@@ -95,15 +96,17 @@ impl Overview {
         let (waiter, answer) = oneshot::channel();
         if node == self.node {
             self.clone()
-                .respond(question, |answer| drop(waiter.send(Some(answer))));
+                .respond(question, |answer| drop(waiter.send(Ok(answer))));
         } else {
             let transport = self.transport.upgrade().ok_or(Silence::Unreachable)?;
-            transport.call(node, question, |answer| drop(waiter.send(answer.ok())));
+            transport.call(node, question, |answer| drop(waiter.send(answer)));
         }
         match answer.await {
-            Ok(Some(answer)) => Ok(answer),
-            _ if self.is_live(node) => Err(Silence::NoAnswer),
-            _ => Err(Silence::Unreachable),
+            Ok(Ok(answer)) => Ok(answer),
+            _ if !self.is_live(node) => Err(Silence::Unreachable),
+            // So an answer of nothing arrives.
+            Ok(Err(CallError::LinkLost)) => Err(Silence::NotUnderstood),
+            _ => Err(Silence::NoAnswer),
         }
     }
 

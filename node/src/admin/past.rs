@@ -84,6 +84,7 @@ impl Overview {
 
     /// Every node keeps the use of all ranges: what it showed of the past must not change when another one is lost.
     fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, Used>) {
+        self.doubt_leaders();
         let hottest = self.top.hottest(Instant::now());
         let hottest = [hottest.keys, hottest.tags, hottest.clients];
         for (gauge, hottest) in self.metrics.own.hottest.iter().zip(hottest) {
@@ -125,7 +126,12 @@ impl Overview {
                         .saturating_add(disk.f_bavail)
                 };
                 past.disk_bytes = disk.map_or(0, |disk| blocks(&disk).saturating_mul(disk.f_frsize));
-                past.failed_checks = failed.map(|line| line.replace("[-]", "")).collect();
+                let before = std::mem::replace(
+                    &mut past.failed_checks,
+                    failed.map(|line| line.replace("[-]", "")).collect(),
+                );
+                let new = past.failed_checks.iter().filter(|check| !before.contains(check));
+                new.for_each(|check| tracing::error!(node = this.node.0, "{check}"));
             };
             let _ = tokio::task::spawn_blocking(look).await; // an error: the node stops
         }

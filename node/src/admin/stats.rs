@@ -18,7 +18,9 @@ pub(crate) struct Stats {
     pub(crate) version: String,
     pub(crate) commit: String,
     pub(crate) uptime_seconds: u64,
-    /// Why it lets others lead; empty: it does not.
+    /// What is to become of it, as `node ls` says it.
+    pub(crate) member: Option<String>,
+    /// Why else it lets others lead; empty: it does not.
     pub(crate) unfit: String,
     /// What `/readyz` finds fault with in its files.
     pub(crate) failed_checks: Vec<String>,
@@ -91,6 +93,7 @@ impl Overview {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::COMMIT.to_owned(),
             uptime_seconds: self.started.elapsed().as_secs(),
+            member: self.state_of(self.node).map(|state| state.to_string()),
             unfit: described(self.gatherer.fitness.condition().faults),
             failed_checks,
             requests_per_second: tally.requests() as f64 / seconds,

@@ -5,7 +5,7 @@
 use super::Overview;
 use crate::cluster::fitness::Fault;
 use crate::descriptor::RangeDescriptor;
-use crate::meta::Settings;
+use crate::meta::{NodeState, Settings};
 use crate::metrics::cluster::TROUBLES;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Sight {
     node: NodeId,
     pub(super) live: BTreeSet<NodeId>,
-    /// Those that stop, or whose disks are nearly full: they vote, but soon take no more writes.
+    /// Those that stop, are drained, or whose disks are nearly full: they vote, but may soon take no more writes.
     failing: BTreeSet<NodeId>,
     /// Of the groups that are led here.
     learners: BTreeMap<GroupId, Vec<u64>>,
@@ -106,8 +106,13 @@ impl Overview {
             .chain([(self.node, own)]);
         let faults = Fault::FullDisk as u8 | Fault::Stopping as u8;
         let failing = conditions.filter(|(_, condition)| condition.faults & faults != 0);
-        let failing = failing.map(|(node, _)| node).collect();
+        let mut failing: BTreeSet<NodeId> = failing.map(|(node, _)| node).collect();
         drop(heard);
+        failing.extend(
+            nodes
+                .iter()
+                .filter(|node| self.state_of(**node) == Some(NodeState::Draining)),
+        );
         let mut learners = self.gatherer.usage.notes.learners();
         learners.retain(|group, _| self.view.leads(*group).is_some());
         Sight {
@@ -128,6 +133,16 @@ impl Overview {
         self.view
             .leader(group)
             .filter(|leader| sight.live.contains(leader))
+    }
+
+    /// A leader that has lost its majority tells nobody. Where that may be so, its name is forgotten, and `ranges/upkeep.rs` asks.
+    pub(super) fn doubt_leaders(&self) {
+        let (sight, routes) = (self.sight(), self.view.routes());
+        let elsewhere = routes
+            .descriptors()
+            .filter(|range| range.replica_on(self.node).is_none());
+        let doubted = elsewhere.filter(|range| sight.spare(range, |_| true).is_none());
+        doubted.for_each(|range| routes.learn_leader(range.group, None));
     }
 
     /// Of all ranges; and how many groups need this node for their majority.

@@ -8,9 +8,11 @@ use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table
 use super::stats::{self, StatsCommand};
 use super::watch::WatchArguments;
 use super::{check, explain, hot, inquire, inspect, meta, split};
-use crate::admin::inquiry::Question;
+use crate::admin::inquiry::{Question, Silence, Told};
 use crate::admin::problems::problems;
+use crate::admin::stats::Stats;
 use crate::balance::redundancy::Redundancy;
+use crate::balance::{self, Picture};
 use crate::exit::{Code, Failure};
 use crate::meta::NodeState;
 use clap::{Args, Subcommand};
@@ -76,6 +78,8 @@ pub(super) struct StatusArguments {
 /// What `status` shows.
 struct Seen {
     problems: Vec<String>,
+    /// One of them, of a node that is linked and cannot be counted on.
+    ailing: Option<String>,
     status: Status,
     clocks: Vec<ClockRow>,
     /// Or why that is not known; None: the node has an older version.
@@ -85,18 +89,33 @@ struct Seen {
 impl Seen {
     fn health(&self) -> Health {
         let lack = self.replicas.iter().flatten().find_map(Redundancy::lack_of_space);
-        match (health(&self.status), lack) {
-            (Health::Good, Some(lack)) => Health::Bad(lack),
+        match (health(&self.status), lack.or(self.ailing.clone())) {
+            (Health::Good, Some(why)) => Health::Bad(why),
             (health, _) => health,
         }
     }
 }
 
-async fn replicas(client: &Client) -> Option<Result<Redundancy, String>> {
-    Some(match glance(client).await? {
-        Ok(picture) if picture.hold.is_empty() => Ok(Redundancy::of(&picture)),
-        Ok(picture) => Err(picture.hold),
-        Err(why) => Err(why),
+/// A node that has not answered just now counts as down, though its link may last a few seconds more.
+fn replicas(mut picture: Picture, told: &Told<Stats>) -> Result<Redundancy, String> {
+    for (id, node) in &mut picture.nodes {
+        if node.health == balance::Health::Live && told.get(id) == Some(&Err(Silence::NoAnswer)) {
+            node.health = balance::Health::Silent(0);
+        }
+    }
+    match picture.hold.is_empty() {
+        true => Ok(Redundancy::of(&picture)),
+        false => Err(picture.hold),
+    }
+}
+
+fn ailing(told: &Told<Stats>) -> Option<String> {
+    told.iter().find_map(|(node, stats)| match stats {
+        Err(silence @ Silence::NoAnswer) => Some(format!("node {node} {silence}")),
+        Ok(stats) if !stats.failed_checks.is_empty() => {
+            Some(format!("node {node} has lost files, and must not stop"))
+        }
+        _ => None,
     })
 }
 
@@ -104,16 +123,17 @@ pub(super) fn status(arguments: &StatusArguments, output: Format) -> Result<(), 
     arguments.watch.run(output, || {
         let ask = async |client: Client| {
             let stats = inquire::through(&client, &Question::Stats);
-            let (status, clocks, replicas, stats) =
-                tokio::join!(client.status(), client.clocks(), replicas(&client), stats);
-            let status = status.map_err(failure)?;
+            let (status, clocks, picture, stats) =
+                tokio::join!(client.status(), client.clocks(), glance(&client), stats);
+            // Of a node of an older version, only the line `health` tells.
+            let told = stats.unwrap_or_default();
             Ok::<_, Failure>(Seen {
-                // Of a node of an older version, only the line `health` tells.
-                problems: problems(&stats.unwrap_or_default(), meta::now()),
-                status,
+                problems: problems(&told, meta::now()),
+                ailing: ailing(&told),
+                status: status.map_err(failure)?,
                 // A node of an older version does not compare clocks.
                 clocks: clocks.unwrap_or_default(),
-                replicas,
+                replicas: picture.map(|picture| replicas(picture?, &told)),
             })
         };
         let seen = with_client(&arguments.connection, ask)?;
@@ -496,6 +516,7 @@ mod tests {
                 .then(|| "no leader in 1 of 16 ranges".to_owned())
                 .into_iter()
                 .collect(),
+            ailing: None,
             status: status.clone(),
             clocks,
             replicas,

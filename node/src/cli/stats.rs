@@ -148,7 +148,11 @@ fn cells(stats: &Stats, behind: u64, now: u64) -> [String; 15] {
         .refused
         .iter()
         .map(|(code, count)| format!("{count} {code}"));
-    let remarks = refused.chain((!stats.unfit.is_empty()).then(|| stats.unfit.clone()));
+    let member = stats.member.clone().filter(|member| member != "joined");
+    let remarks = refused
+        .chain(member)
+        .chain(stats.failed_checks.clone())
+        .chain((!stats.unfit.is_empty()).then(|| stats.unfit.clone()));
     [
         age(0, stats.uptime_seconds.saturating_mul(1000)),
         format!("{:.0}", stats.requests_per_second),
@@ -169,7 +173,12 @@ fn cells(stats: &Stats, behind: u64, now: u64) -> [String; 15] {
         behind.to_string(),
         age(now, stats.certificate_ends.min(stats.ca_ends)),
         format!("{:+.3}s", stats.clock_ahead_seconds),
-        if stats.ranges_needing_it == 0 { "yes" } else { "no" }.to_owned(),
+        if stats.ranges_needing_it == 0 && stats.failed_checks.is_empty() {
+            "yes"
+        } else {
+            "no"
+        }
+        .to_owned(),
         remarks.collect::<Vec<_>>().join(", "),
         format!("{} {}", stats.version, stats.commit),
     ]

@@ -32,6 +32,18 @@ fn log(node: &Node) -> String {
     std::fs::read_to_string(&node.log).expect("a log")
 }
 
+/// Its threads run on until one of them has taken the signal.
+fn freeze(node: &Node) {
+    node.freeze();
+    let threads = format!("/proc/{}/task", node.pid().expect("it runs"));
+    wait_until("it stands still", || {
+        let mut threads = std::fs::read_dir(&threads).expect("Linux").flatten();
+        threads.all(|thread| {
+            std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") T "))
+        })
+    });
+}
+
 fn wait_until_well(cluster: &Cluster) {
     wait_until("nothing is wrong", || {
         let status = said(cluster, 0, "status");
@@ -81,7 +93,7 @@ fn a_slow_request_is_told_with_the_stage_that_held_it_up() {
     let mut client = connect(&cluster.nodes[leader], "stuck");
     [other, third]
         .iter()
-        .for_each(|node| cluster.nodes[*node].freeze());
+        .for_each(|node| freeze(&cluster.nodes[*node]));
     client
         .set::<_, _, ()>("private", "w")
         .expect_err("there is no majority");
@@ -112,6 +124,44 @@ fn a_slow_request_is_told_with_the_stage_that_held_it_up() {
         "log.keys is false"
     );
     [other, third].iter().for_each(|node| cluster.nodes[*node].thaw());
+}
+
+#[test]
+fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
+    // A range that waits does so for longer than a write may take.
+    let flags = [
+        "--raft-election-timeout-min",
+        "20s",
+        "--raft-election-timeout-max",
+        "30s",
+    ];
+    let cluster = Cluster::start(3, 1, &flags);
+    said(&cluster, 0, "balance pause");
+    wait_until_well(&cluster);
+    let leader = items(&cluster, 0, "range ls")[0]["leader"].as_u64().unwrap() as usize - 1;
+    let members = items(&cluster, leader, "meta members");
+    let is_idle = |member: &&Value| member["leads"] != true && member["node"] != leader + 1;
+    let heir = members.iter().find(is_idle).unwrap()["node"].as_u64().unwrap() as usize;
+    let mut client = connect(&cluster.nodes[leader], "shop");
+    freeze(&cluster.nodes[heir - 1]);
+    let status = std::thread::scope(|scope| {
+        let status = scope.spawn(|| said(&cluster, leader, "status"));
+        said(&cluster, leader, &format!("range transfer-leader 2 --to {heir}"));
+        status.join().unwrap()
+    });
+    wait_until("it is given up", || {
+        client
+            .set::<_, _, ()>("key", "v")
+            .expect("the range serves meanwhile");
+        items(&cluster, leader, "ops ls")
+            .iter()
+            .all(|operation| operation["state"] != "running")
+    });
+    cluster.nodes[heir - 1].thaw();
+    assert!(
+        status.contains("NOT HEALTHY") && !status.contains("any one node may stop"),
+        "{status}"
+    );
 }
 
 #[test]
@@ -179,6 +229,10 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
             .iter()
             .any(|range| range["leader"] == 3)
     });
+    // The log tells what changes between two looks, a second apart.
+    let uptime = || items(&cluster, 0, "status")[0]["uptimeSeconds"].as_u64().unwrap();
+    let since = uptime();
+    wait_until("node 1 has looked", || uptime() > since + 2);
     let before = log(&cluster.nodes[0]).len();
     cluster.nodes[2].kill();
     wait_until("status says it", || {
