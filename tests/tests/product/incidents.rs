@@ -35,13 +35,7 @@ fn log(node: &Node) -> String {
 /// Its threads run on until one of them has taken the signal.
 fn freeze(node: &Node) {
     node.freeze();
-    let threads = format!("/proc/{}/task", node.pid().expect("it runs"));
-    wait_until("it stands still", || {
-        let mut threads = std::fs::read_dir(&threads).expect("Linux").flatten();
-        threads.all(|thread| {
-            std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") T "))
-        })
-    });
+    wait_until("it stands still", || node.is_frozen());
 }
 
 fn wait_until_well(cluster: &Cluster) {
