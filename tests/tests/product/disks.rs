@@ -7,9 +7,7 @@ use std::process::Command;
 
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-r").args([from, to]).status();
-    // Of a running node, a temporary file may be gone before it is copied.
-    copied.expect("cp runs");
-    assert!(to.join("cluster.json").exists(), "nothing was copied");
+    assert!(copied.expect("cp runs").success());
 }
 
 /// It ends by itself with the code for a wrong identity, and has said why.
@@ -52,8 +50,12 @@ fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
     let dir = cluster.dir.path().to_owned();
     let (data, old, kept) = (dir.join("data-3"), dir.join("old"), dir.join("kept"));
 
-    // A copy of a running node, started elsewhere.
+    // A copy of a running node, started elsewhere. It is of one moment, as a volume's snapshot is: with a checkpoint between the
+    // copies of the two files, they would be refused for not belonging together.
+    cluster.nodes[2].freeze();
+    wait_until("it stands still", || cluster.nodes[2].is_frozen());
     copy(&data, &dir.join("copy"));
+    cluster.nodes[2].thaw();
     let mut copied = Node::alone(3, free_ports(1)[0], &dir, &[]);
     copied.forget("--data-dir");
     copied.tell(&["--data-dir", dir.join("copy").to_str().expect("UTF-8")]);
