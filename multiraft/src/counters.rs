@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 /// Everything since the worker started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Counters {
     /// Turns taken.
     pub turns: u64,

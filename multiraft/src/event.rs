@@ -63,7 +63,7 @@ const _: () = assert!(size_of::<Event>() <= 88, "a rare event makes all events l
 /// Orders from the host.
 #[derive(Debug)]
 pub enum Control {
-    /// A replica begins to exist. Boxed, as snapshots' events are: they are rare, and every event would be as large.
+    /// A replica begins to exist, unless it does or did. Boxed, as snapshots' events are: they are rare, and every event would be as large.
     Create(Box<Birth>),
     /// The replica of this group ends here if its id is lower, and none with a lower id comes to live here again. Nothing happens
     /// while a split is making the replica, or a child of this group needs it.

@@ -1,6 +1,7 @@
-//! Many Raft groups in one process: [`Worker`] takes turns for some of them, `host` runs workers, on threads of
-//! their own or on a runtime of the program, and gives it `host::Raft`, the handle to one group. Everything but `host` is sans-IO and
-//! deterministic: the simulator runs the same turns as production.
+//! Many Raft groups in one process. A program begins with the module `node`: a builder, typed state machines, and a handle to each group.
+//!
+//! Beneath it, `host` runs workers, on threads of their own or on a runtime of the program, and a [`Worker`] takes turns for some of the
+//! groups. Everything but those two modules is sans-IO and deterministic: the simulator runs the same turns as production.
 //!
 //! A turn, in the order in which it happens ([`Worker::turn`]):
 //!
@@ -37,7 +38,10 @@ mod machine;
 mod members;
 mod neighbours;
 mod network;
+#[cfg(feature = "node")]
+pub mod node;
 mod outbox;
+pub mod parts;
 pub mod receiving;
 mod room;
 mod shares;

@@ -63,6 +63,7 @@ impl Room {
 
 /// What was refused, by reason. Proposals were answered so; appends were dropped and come again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Refusals {
     /// Proposals: too much waits already.
     pub waiting: u64,

@@ -1,6 +1,7 @@
 //! The contract of durable storage: what a worker submits, what comes back, what a restart finds. Implemented by store-redb, and
 //! by `testing::MemDisk` for tests and the simulator.
 
+use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::network::Outgoing;
 use crate::room::Room;
 use crate::snapshot::{NoReader, SnapshotReader};
@@ -247,6 +248,10 @@ pub trait RaftStorage {
     /// What this worker may still take, besides hard states, births and entries without a command: for those a part
     /// of the log is kept. Asked at the beginning of every turn; what was submitted before counts as taken.
     fn room(&self) -> Room;
+    /// The largest payload that the log takes: a worker hands it no larger one. Asked when the worker is made.
+    fn payload_bytes_max(&self) -> usize {
+        PAYLOAD_BYTES_MAX
+    }
     /// False when a tombstone forbids this replica: its birth would be ignored.
     fn may_bear(&self, group: GroupId, replica: ReplicaId) -> bool;
     /// False while a group that was split off this one needs its replay (see [`Split`]): until then neither an install

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 /// One Raft group: *who agrees*. Group 1 is the meta group; 0 is no group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct GroupId(pub u64);
 
 impl GroupId {

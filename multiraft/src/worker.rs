@@ -73,8 +73,7 @@ pub struct WorkerOptions {
     pub waiting_max: usize,
     /// Bytes of proposals that may wait, of all groups together; more are refused as `Overloaded`.
     pub waiting_bytes_max: usize,
-    /// Largest payload of a proposal, where the log takes less than `PAYLOAD_BYTES_MAX`; larger ones are refused as
-    /// `TooLarge`.
+    /// Largest payload of a proposal, if that shall be less than the storage takes; larger ones are refused as `TooLarge`.
     pub payload_bytes_max: usize,
     /// How long proposals wait for their outcome after their leader stepped down.
     pub patience: Duration,
@@ -212,9 +211,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         network: N,
         machine: M,
         restored: Vec<RestoredGroup>,
-        options: WorkerOptions,
+        mut options: WorkerOptions,
         now: Instant,
     ) -> Worker<S, N, M> {
+        options.payload_bytes_max = options.payload_bytes_max.min(storage.payload_bytes_max());
         options
             .replica
             .check()
@@ -543,12 +543,16 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.machine.growth(&payload),
             self.machine.rewrites(group, &payload),
         );
+        let full = self.allowance.refusals.log;
         match self.admit(group, Some((payload.len(), growth))) {
             Ok(found) => {
                 found.waiters.push_proposal(payload, ticket);
                 self.allowance.rewrite(rewritten);
             }
             Err(refusal) => ticket.answer(Outcome::Refused(refusal)),
+        }
+        if self.allowance.refusals.log > full {
+            self.storage.want_checkpoint(); // an idle node would never make room for a large one
         }
     }
 
@@ -588,6 +592,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     fn on_control(&mut self, control: Control) {
         match control {
+            Control::Create(birth) if self.has_lived(birth.group, birth.replica) => {}
             Control::Create(birth) => self.create(*birth),
             Control::Remove { group, lowest } => self.remove(group, lowest),
             Control::Bar(group) => self.bar(group),

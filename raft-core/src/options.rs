@@ -65,13 +65,18 @@ impl Default for Options {
 impl Options {
     /// Checks the relations between the knobs; the text says which one is broken and how to mend it.
     pub fn check(&self) -> Result<(), String> {
+        self.faults().next().map_or(Ok(()), |text| Err(text.to_owned()))
+    }
+
+    /// Every relation that is broken.
+    pub fn faults(&self) -> impl Iterator<Item = &'static str> + use<> {
         let rules = [
             (
                 self.election_timeout_min < self.election_timeout_max,
                 "election_timeout_min must be below election_timeout_max",
             ),
             (
-                self.heartbeat_interval * 2 <= self.election_timeout_min,
+                self.heartbeat_interval.saturating_mul(2) <= self.election_timeout_min,
                 "heartbeat_interval must be at most half of election_timeout_min",
             ),
             (
@@ -91,10 +96,10 @@ impl Options {
                 "heartbeat_interval must not be zero",
             ),
         ];
-        match rules.iter().find(|(holds, _)| !holds) {
-            None => Ok(()),
-            Some((_, text)) => Err((*text).to_owned()),
-        }
+        rules
+            .into_iter()
+            .filter(|(holds, _)| !holds)
+            .map(|(_, text)| text)
     }
 
     /// How long a voter may be pledged when it restarts.

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 /// What a read asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum ReadPolicy {
     /// Linearizable, at the leader, confirmed by a quorum after the read arrived.
     #[default]

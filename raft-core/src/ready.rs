@@ -214,6 +214,7 @@ pub enum ChangeRefused {
 
 /// Why a message had no effect. Counted, never an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Ignored {
     /// From an older term.
     StaleTerm,
@@ -235,6 +236,7 @@ pub enum Ignored {
 
 /// A replica's role, with what the host may want to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum RoleKind {
     /// Follows a leader, or waits for one.
     Follower,
@@ -248,6 +250,7 @@ pub enum RoleKind {
 
 /// A replica's state at a glance.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Status {
     /// This replica.
     pub id: ReplicaId,
@@ -277,6 +280,7 @@ pub struct Status {
 
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PeerStatus {
     /// Which.
     pub id: ReplicaId,
@@ -292,6 +296,7 @@ pub struct PeerStatus {
 
 /// How entries are sent to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Sending {
     /// One append at a time, until it is known where the logs agree.
     Probe,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 /// A leadership term (Raft §5.1). Term 0 is before any election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Term(pub u64);
 
 impl Term {
@@ -21,6 +22,7 @@ impl Term {
 
 /// A position in the log. The first entry has index 1; 0 is before the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Index(pub u64);
 
 impl Index {
@@ -38,6 +40,7 @@ impl Index {
 /// Names an entry: no two different entries of a group ever share one (Raft §5.3). Printed `42@3`: index 42
 /// of term 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct EntryId {
     /// The term of the leader that proposed it. Compared first: ordering is Raft's "more up to date"
     /// (§5.4.1).
@@ -64,10 +67,12 @@ impl EntryId {
 
 /// One member of one group on one node. Never reused: removing a replica and adding it again makes a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReplicaId(pub u64);
 
 /// The node a replica lives on. Opaque to this crate: membership carries it so that the host can route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct NodeId(pub u64);
 
 /// A point on the host's monotonic clock, in nanoseconds since an arbitrary start. This crate never reads a
@@ -134,6 +139,7 @@ impl Entry {
 /// Who is in the group. Simple when `outgoing` is empty, joint otherwise (Raft §6): then both halves must
 /// agree. How one follows from another is in `membership.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Membership {
     /// The voters of the (incoming) configuration.
     pub voters: BTreeSet<ReplicaId>,
@@ -175,6 +181,7 @@ impl Membership {
 
 /// What a replica must never forget: its term and its vote in it (Raft §5.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HardState {
     /// The latest term this replica has seen.
     pub term: Term,

@@ -115,7 +115,8 @@ impl Engine {
         assert_eq!(
             frozen,
             Some(cut),
-            "worker {worker} froze its state before it says so"
+            "the state machine of worker {worker} did not freeze the store's rows. What it keeps elsewhere is lost with the log that a \
+             checkpoint cuts, so freezing them is not enough: use `multiraft::node::Machine`, which is saved and loaded"
         );
         let mut cuts = lock(&self.cuts);
         assert_eq!(cuts.id, cut, "worker {worker} froze for a cut that nobody wants");

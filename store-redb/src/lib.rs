@@ -1,6 +1,8 @@
 //! The store: durable log and state of all groups of a node in two files, a redb database and a ring for the log, one fsync
 //! per batch. It never interprets an entry's payload, knows no sockets, and decides nothing about consensus. Layout, invariants
 //! and assumptions about the medium: `DESIGN.md` beside this crate's manifest.
+//!
+//! [`Directory`] is all that `multiraft::node::Builder` needs of it.
 
 mod amend;
 mod checkpoint;
@@ -8,6 +10,7 @@ mod codec;
 mod committer;
 mod convert;
 mod direct;
+mod directory;
 mod disk;
 mod engine;
 mod error;
@@ -53,6 +56,7 @@ pub mod testing;
 mod tests;
 
 pub use amend::AmendError;
+pub use directory::Directory;
 pub use disk::{Disk, DiskSpace, Disks, FileDisk};
 pub use error::{ExitReason, Fatal, OpenError, exit_process};
 pub use files::Files;

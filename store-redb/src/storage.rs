@@ -53,6 +53,10 @@ impl RaftStorage for WorkerStorage {
         self.engine.room()
     }
 
+    fn payload_bytes_max(&self) -> usize {
+        self.engine.payload_bytes_max()
+    }
+
     fn may_bear(&self, group: GroupId, replica: ReplicaId) -> bool {
         !lock(&self.engine.index).lifecycle.is_forbidden(group, replica)
     }

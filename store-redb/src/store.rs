@@ -292,9 +292,9 @@ impl Store {
         self.close()
     }
 
-    /// The largest payload of an entry that this file's ring takes: appending a larger one ends the process.
+    /// The largest payload of an entry that this file's ring takes. Workers ask for it themselves.
     pub fn payload_bytes_max(&self) -> usize {
-        self.engine.record_bytes_max() - RECORD_OVERHEAD_MAX
+        self.engine.payload_bytes_max()
     }
 
     /// The number of the newest record of the log that is durable; 0: there was none yet. Records are numbered without
@@ -373,6 +373,10 @@ impl Drop for Store {
 }
 
 impl Engine {
+    pub(crate) fn payload_bytes_max(&self) -> usize {
+        self.record_bytes_max() - RECORD_OVERHEAD_MAX
+    }
+
     fn last_record(&self) -> u64 {
         lock(&self.index).durable.sequence - 1
     }

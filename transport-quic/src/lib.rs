@@ -3,7 +3,7 @@
 //! One [`Transport`] per node owns one UDP socket. Between two nodes it keeps one *link*: a connection on
 //! which both sides have proved their identity and said hello. A link carries two lanes of frames each way
 //! (control before entries) and one stream of numbered calls each way; bulk streams have connections of their own. It
-//! implements [`multiraft::RaftNetwork`].
+//! implements [`multiraft::RaftNetwork`]; [`Quic`] is all that `multiraft::node::Builder` needs of it.
 //!
 //! | promise | where |
 //! |---|---|
@@ -34,6 +34,8 @@ mod lanes;
 pub mod limits;
 mod link;
 mod peer;
+mod pem;
+mod quic;
 mod refusal;
 mod socket;
 mod status;
@@ -48,6 +50,8 @@ pub use identity::{
     ANY_NODE, CLIENT_PREFIX, CLUSTER_PREFIX, CertifiedName, ClusterId, Credentials, IdentityError,
     NODE_PREFIX, certified_name, client_name, cluster_of, node_name,
 };
+pub use pem::CredentialsError;
+pub use quic::Quic;
 pub use refusal::{By, Code, MUST_END, Refusal, Refusals};
 pub use status::{LaneStats, LinkState, LinkStats};
 pub use tls::{ALPN_CLIENT, ALPN_PEER};

@@ -14,6 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Whatever it did could undo what the node has promised.
 pub const MUST_END: &str = "this process must end";
 
+/// Before the words with which the other side closed a connection.
+pub(crate) const CLOSED_BY_PEER: &str = "closed by the peer: ";
+
 /// Why a connection was closed: the application error code on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -285,7 +288,7 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
             "closed by the peer, which gave no reason".to_owned()
         }
         ConnectionError::ApplicationClosed(close) => {
-            format!("closed by the peer: {}", String::from_utf8_lossy(&close.reason))
+            format!("{CLOSED_BY_PEER}{}", String::from_utf8_lossy(&close.reason))
         }
         ConnectionError::Reset => "the peer restarted".to_owned(),
         ConnectionError::TimedOut => "no packets from the peer".to_owned(),

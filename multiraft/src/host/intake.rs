@@ -217,7 +217,7 @@ impl Intake {
         self.slots[self.worker_of(group)].wakeup.ring();
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         for slot in self.slots.iter() {
             slot.sender.push(Event::Control(Control::Stop));
         }

@@ -1,5 +1,5 @@
 //! The async shell around workers: one task per worker that sleeps between turns, the way in for everything that
-//! happens, and [`Raft`], the handle to one group. The only part of this crate that reads clocks and starts threads.
+//! happens, and [`Raft`], the handle to one group. Only this and `node` read clocks and start threads.
 //!
 //! ```text
 //!  gateways, Raft handles     transport (its threads)       store (its threads)
@@ -193,11 +193,29 @@ impl Host {
     }
 
     /// Answers every waiter, ends the workers, drops their parts. Blocks until that is done: not on the only thread of the
-    /// runtime on which they run, where [`Raft::shutdown`] can be awaited.
+    /// runtime on which they run, where [`Host::shutdown`] can be awaited.
     pub fn stop(self) {
         self.intake.stop();
         let ended = self.ended.into_inner().expect("nobody locks it");
         let _ = ended.recv(); // nobody sends: it ends when the last worker has
+    }
+
+    /// Stops all groups, and returns when their workers have answered every waiter. Waiting writes become `Unknown`.
+    pub async fn shutdown(&self) {
+        // Any group of a worker tells of its end, whether it lives there or not.
+        let of_worker = |worker| {
+            (0..)
+                .map(GroupId)
+                .find(|group| self.intake.worker_of(*group) == worker)
+        };
+        let watches: Vec<_> = (0..self.intake.workers())
+            .filter_map(of_worker)
+            .map(|group| self.raft(group).metrics())
+            .collect();
+        self.intake.stop();
+        for mut watch in watches {
+            while watch.changed().await.is_ok() {} // the sender goes when the worker has stopped
+        }
     }
 
     /// There are no deputies any more: workers take all their turns.

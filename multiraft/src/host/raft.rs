@@ -17,58 +17,14 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// A group's state as last published: None before the first time, and while it does not live here.
 pub type Metrics = Option<Status>;
 
-/// One group. Cheap to clone; outlives its host, whose end it reports as `Refused(Stopping)`.
+/// One group, in bytes and on this node alone; `node::Raft` has types, and finds the leader. Cheap to clone; outlives its host, whose end it reports as `Refused(Stopping)`.
 ///
 /// The calls without `async` take a [`Ticket`] and need no runtime: they are what gateways use.
-///
-/// A group of one, with everything in memory:
-///
-/// ```
-/// use bytes::Bytes;
-/// use multiraft::host::{Host, Intake, WorkerParts};
-/// use multiraft::testing::{MemDisk, MemNetwork, SyncMode, Tally};
-/// use multiraft::{
-///     Birth, Control, EntryId, GroupId, InboxLimits, Membership, NodeId, ReplicaId, RoleKind, WorkerOptions,
-/// };
-/// use std::sync::Arc;
-///
-/// let intake = Intake::new(1, InboxLimits::default());
-/// let link = Arc::new(MemNetwork::new().link(NodeId(1)));
-/// let disk = MemDisk::new(SyncMode::AtOnce);
-/// disk.start(vec![intake.sink(0, link.clone())]);
-/// intake.order(Control::Create(Box::new(Birth {
-///     group: GroupId(1),
-///     replica: ReplicaId(1),
-///     membership: Membership::of_voters([(ReplicaId(1), NodeId(1))]),
-///     base: EntryId::ZERO,
-///     split: None,
-///     descriptor: Bytes::new(),
-/// })));
-/// let (storage, machine) = (disk.storage(0), Tally::new(disk.clone()));
-/// let parts = vec![WorkerParts { storage, machine, restored: disk.restore() }];
-/// let host = Host::start(intake, link, parts, &WorkerOptions::default(), Arc::new(()));
-///
-/// let raft = host.raft(GroupId(1));
-/// raft.campaign();
-/// let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-/// let sum = runtime.block_on(async {
-///     let mut metrics = raft.metrics();
-///     let leads = |status: &Option<multiraft::Status>| {
-///         status.as_ref().is_some_and(|status| status.role == RoleKind::Leader)
-///     };
-///     metrics.wait_for(leads).await.expect("the host runs");
-///     raft.write(Tally::add(40)).await?;
-///     raft.write(Tally::add(2)).await?;
-///     raft.read(Bytes::new()).await
-/// });
-/// assert_eq!(Tally::number(&sum.expect("a quorum is up")), 42);
-/// host.stop();
-/// ```
 #[derive(Clone)]
 pub struct Raft {
     group: GroupId,
@@ -252,7 +208,15 @@ impl Raft {
         receiver
     }
 
+    /// The same once, as it is after a turn that ends after this call. None: it does not live here, or the host has stopped.
+    pub async fn status(&self) -> Option<Status> {
+        let status = self.watches.ask(self.group);
+        self.intake.wake(self.group);
+        status.await.ok().flatten()
+    }
+
     /// Stops the host with all its groups and returns when this group has stopped. Waiting writes become `Unknown`.
+    #[deprecated(note = "it stops all groups of the host: see `Host::shutdown`")]
     pub async fn shutdown(&self) {
         let mut metrics = self.metrics();
         self.intake.stop();
@@ -297,6 +261,8 @@ struct WatchState {
     senders: BTreeMap<GroupId, watch::Sender<Metrics>>,
     /// Subscribed to since the last publication.
     fresh: Vec<GroupId>,
+    /// Who waits for one status.
+    asked: Vec<(GroupId, oneshot::Sender<Metrics>)>,
     /// Workers that have stopped: nobody will publish for them.
     closed: BTreeSet<usize>,
 }
@@ -327,13 +293,35 @@ impl Watches {
         receiver
     }
 
-    /// Publishes what the worker's last turn touched, to those who watch it.
-    pub(super) fn publish<S: RaftStorage, N: RaftNetwork, M: StateMachine>(&self, worker: &Worker<S, N, M>) {
+    fn ask(&self, group: GroupId) -> oneshot::Receiver<Metrics> {
+        let (sender, receiver) = oneshot::channel();
+        let mut state = self.lock();
+        if !state.closed.contains(&self.homes.of(group)) {
+            state.asked.push((group, sender));
+            self.is_watched.store(true, Ordering::Release);
+        }
+        receiver
+    }
+
+    /// Publishes what the last turn of worker `number` touched, to those who watch it.
+    pub(super) fn publish<S: RaftStorage, N: RaftNetwork, M: StateMachine>(
+        &self,
+        number: usize,
+        worker: &Worker<S, N, M>,
+    ) {
         if !self.is_watched.load(Ordering::Acquire) {
             return;
         }
         let mut state = self.lock();
-        let WatchState { senders, fresh, .. } = &mut *state;
+        let WatchState {
+            senders,
+            fresh,
+            asked,
+            ..
+        } = &mut *state;
+        for (group, sender) in asked.extract_if(.., |(group, _)| self.homes.of(*group) == number) {
+            let _ = sender.send(worker.status(group)); // nobody waits any more
+        }
         senders.retain(|_, sender| !sender.is_closed());
         let fresh = fresh.extract_if(.., |group| worker.status(*group).is_some());
         for group in fresh.chain(worker.touched().iter().copied()) {
@@ -346,7 +334,7 @@ impl Watches {
                 });
             }
         }
-        if senders.is_empty() {
+        if senders.is_empty() && asked.is_empty() {
             state.fresh.clear();
             self.is_watched.store(false, Ordering::Release);
         }
@@ -357,6 +345,7 @@ impl Watches {
         let mut state = self.lock();
         state.closed.insert(worker);
         state.senders.retain(|group, _| self.homes.of(*group) != worker);
+        state.asked.retain(|(group, _)| self.homes.of(*group) != worker);
     }
 
     fn lock(&self) -> MutexGuard<'_, WatchState> {

@@ -169,7 +169,7 @@ fn a_stopped_host_refuses_and_tells_its_watchers() {
     runtime().block_on(async {
         raft.campaign();
         await_role(&raft, RoleKind::Leader).await;
-        raft.shutdown().await;
+        hosts[0].shutdown().await;
         assert_eq!(
             raft.write(Tally::add(1)).await,
             Err(Failure::Refused(Refusal::Stopping))
@@ -180,6 +180,7 @@ fn a_stopped_host_refuses_and_tells_its_watchers() {
         );
         let moved = raft.transfer_leadership(ReplicaId(12)).await;
         assert_eq!(moved, Err(Failure::Refused(Refusal::Stopping)));
+        #[expect(deprecated)]
         raft.shutdown().await;
     });
     hosts.into_iter().for_each(Host::stop);
@@ -195,7 +196,7 @@ fn a_host_without_groups_sleeps_for_good_and_still_stops() {
             raft.read(Bytes::new()).await,
             Err(Failure::Refused(Refusal::NoSuchGroup))
         );
-        raft.shutdown().await;
+        host.shutdown().await;
     });
     host.stop();
 }
@@ -273,6 +274,7 @@ fn write_beside_other_threads(is_here: bool) {
             while Tally::number(&raft.read(Bytes::new()).await.unwrap()) < 3 * WRITES {
                 tokio::task::yield_now().await;
             }
+            #[expect(deprecated)]
             raft.shutdown().await;
         });
     });

@@ -1,6 +1,7 @@
 //! One node's disk in memory: a log for all workers, made durable by explicit syncs, and checkpoints.
 //! It outlives the node's crashes; what was not synced does not.
 
+use super::mem_rows::Label;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::room::Room;
 use crate::snapshot::{SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged};
@@ -55,6 +56,7 @@ impl MemDisk {
             cut: None,
             cuts: 0,
             room: Room::UNBOUNDED,
+            label: Label::default(),
         };
         MemDisk {
             shared: Arc::new(Mutex::new(disk)),
@@ -70,6 +72,8 @@ impl MemDisk {
             to.rows.clone_from(&from.rows);
             to.states.clone_from(&from.states);
             to.tombstones.clone_from(&from.tombstones);
+            to.label.clone_from(&from.label);
+            to.label.is_open = false;
         }
         copy
     }
@@ -173,6 +177,7 @@ impl MemDisk {
         disk.sinks.clear();
         disk.staged.clear();
         disk.cut = None;
+        disk.label.is_open = false;
     }
 
     /// Takes a snapshot's state, durably, for an install to name.
@@ -204,10 +209,21 @@ impl MemDisk {
         self.lock().states.get(&group).cloned()
     }
 
+    pub(super) fn label<T>(&self, change: impl FnOnce(&mut Label) -> T) -> T {
+        change(&mut self.lock().label)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Disk> {
         self.shared
             .lock()
             .expect("nothing panics while it holds the disk")
+    }
+}
+
+/// An empty disk without latency.
+impl Default for MemDisk {
+    fn default() -> MemDisk {
+        MemDisk::new(SyncMode::AtOnce)
     }
 }
 
@@ -401,6 +417,7 @@ struct Disk {
     cut: Option<Cut>,
     cuts: u64,
     room: Room,
+    label: Label,
 }
 
 /// A checkpoint in the making.

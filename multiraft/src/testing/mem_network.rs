@@ -1,6 +1,7 @@
 //! A network in memory: frames go straight to whoever listens on the receiving node, bulk streams through a thread each.
 //! Links can be cut, bulk streams broken in the middle.
 
+use super::mem_links::Links;
 use crate::bulk::{
     BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, Bulk, BulkHandle, BulkOutcome, BulkReceiver, BulkSink,
     BulkSource, refuse_bulk,
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 /// Takes frames that arrive at a node. Must not block.
 pub type Receive = Arc<dyn Fn(NodeId, Bytes) + Send + Sync>;
@@ -23,6 +24,7 @@ pub struct MemNetwork {
     cut: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
     bulk: Arc<RwLock<BTreeMap<NodeId, Arc<dyn BulkSink>>>>,
     fault: Arc<Mutex<Option<BulkFault>>>,
+    links: Arc<Mutex<Links>>,
 }
 
 /// What befalls the next bulk stream.
@@ -73,7 +75,13 @@ impl MemNetwork {
             .expect("nothing panics while it holds the fault") = Some(fault);
     }
 
-    fn is_cut(&self, way: (NodeId, NodeId)) -> bool {
+    pub(super) fn links(&self) -> MutexGuard<'_, Links> {
+        self.links
+            .lock()
+            .expect("nothing panics while it holds the links")
+    }
+
+    pub(super) fn is_cut(&self, way: (NodeId, NodeId)) -> bool {
         let cut = self.cut.lock().expect("nothing panics while it holds the cuts");
         cut.contains(&way)
     }

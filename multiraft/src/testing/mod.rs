@@ -4,7 +4,9 @@
 mod bulk_suite;
 mod machine_suite;
 mod mem_disk;
+mod mem_links;
 mod mem_network;
+mod mem_rows;
 mod network_suite;
 mod storage_suite;
 mod tally;
@@ -15,6 +17,7 @@ pub use bulk_suite::{BulkRecorder, BulkRun, BulkSeen, BulkWatch, bulk_suite};
 pub use machine_suite::{MachineHarness, machine_suite};
 pub use mem_disk::{MemDisk, MemStorage, SyncMode};
 pub use mem_network::{BulkFault, MemLink, MemNetwork, Receive};
+pub use mem_rows::MemRows;
 pub use network_suite::{NetworkHarness, network_suite};
 pub use storage_suite::{StorageHarness, storage_suite};
 pub use tally::Tally;

@@ -439,7 +439,7 @@ impl Core {
             audits: audits.clone(),
         };
         let parts = worker_parts(&opened.store, opened.groups, &traces, id, watch);
-        let options = worker_options(&plan.options, &opened.store, opened.incarnation, &cluster_file);
+        let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
         let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
         // On the thread of the network, a request changes no thread: see docs/performance.md.
         let host = match workers {
@@ -951,12 +951,7 @@ fn config(
 }
 
 /// Timeouts differ from node to node and from start to start.
-fn worker_options(
-    options: &NodeOptions,
-    store: &Store,
-    incarnation: u64,
-    cluster_file: &ClusterFile,
-) -> WorkerOptions {
+fn worker_options(options: &NodeOptions, incarnation: u64, cluster_file: &ClusterFile) -> WorkerOptions {
     let timing = &options.raft;
     WorkerOptions {
         replica: Options {
@@ -975,7 +970,6 @@ fn worker_options(
             ..Options::default()
         },
         patience: timing.election_timeout_max * 2,
-        payload_bytes_max: store.payload_bytes_max(),
         seed: incarnation << 32 | options.node_id.0,
         ..WorkerOptions::default()
     }

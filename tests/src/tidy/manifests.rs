@@ -13,12 +13,12 @@ const RULES: &[Rule] = &[
     Rule {
         folder: "raft-core",
         ours: &[],
-        forbidden: &["tokio", "tracing", "rand", "serde", "fastrand", "quinn", "redb"],
+        forbidden: &["tokio", "tracing", "rand", "fastrand", "quinn", "redb"],
     },
     Rule {
         folder: "multiraft",
         ours: &["raft-core"],
-        forbidden: &["quinn", "rustls", "redb", "rand", "serde"],
+        forbidden: &["quinn", "rustls", "redb", "rand"],
     },
     Rule {
         folder: "transport-quic",

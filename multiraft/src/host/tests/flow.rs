@@ -195,7 +195,7 @@ fn a_checkpoint_and_a_truncation_by_hand() {
             .unwrap();
         let elsewhere = scene.hosts[0].raft(GroupId(77)).snapshot().await;
         assert_eq!(elsewhere, Err(Failure::Refused(Refusal::NoSuchGroup)));
-        raft.shutdown().await;
+        scene.hosts[0].shutdown().await;
         assert_eq!(raft.snapshot().await, Err(Failure::Refused(Refusal::Stopping)));
     });
     scene.stop();

@@ -139,7 +139,7 @@ fn other_tasks_run_between_a_workers_turns() {
         }
         assert!(clock.now() - began >= QUERY * 500);
         assert!(turns > 50, "{turns} in {:?}", clock.now() - began);
-        raft.shutdown().await;
+        host.shutdown().await;
     });
     host.stop();
 }

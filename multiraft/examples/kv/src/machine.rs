@@ -1,0 +1,66 @@
+//! The state that is replicated: keys and values in the store's rows, and their number in memory.
+
+use multiraft::node::{Context, Machine};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Most keys in one answer.
+const SCAN_MAX: usize = 1000;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Kv {
+    keys: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Command {
+    Put(String, String),
+    Delete(String),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Query {
+    Get(String),
+    Prefix(String),
+}
+
+impl Machine for Kv {
+    type Command = Command;
+    /// How many keys there are now.
+    type Answer = u64;
+    type Query = Query;
+    type Found = BTreeMap<String, String>;
+
+    fn apply(&mut self, command: Command, context: &mut Context<'_>) -> u64 {
+        match command {
+            Command::Put(key, value) => {
+                self.keys += u64::from(context.get(&key).is_none());
+                context.put(key, value);
+            }
+            Command::Delete(key) => {
+                self.keys -= u64::from(context.get(&key).is_some());
+                context.delete(key);
+            }
+        }
+        self.keys
+    }
+
+    fn query(&self, query: Query, context: &Context<'_>) -> Self::Found {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        match query {
+            Query::Get(key) => context
+                .get(&key)
+                .map(|value| (key, text(&value)))
+                .into_iter()
+                .collect(),
+            Query::Prefix(prefix) => {
+                let rows = context.scan(prefix).take(SCAN_MAX);
+                rows.map(|(key, value)| (text(&key), text(&value))).collect()
+            }
+        }
+    }
+
+    fn shrinks(command: &Command) -> bool {
+        matches!(command, Command::Delete(_))
+    }
+}

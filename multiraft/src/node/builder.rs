@@ -1,0 +1,241 @@
+//! Puts a node together from its parts, in the one order that works.
+
+use super::adapter::{Adapter, Living, Make};
+use super::background::Background;
+use super::calls::BODY_BYTES_MAX;
+use super::founding::Promises;
+use super::links::Door;
+use super::metrics::Tallies;
+use super::roster::{Introduction, Roster};
+use super::shared::{Shared, Signals};
+use super::{Machine, Node, StartError};
+use crate::host::{Host, Intake, WorkerParts, worker_of};
+use crate::inbox::InboxLimits;
+use crate::limits::APPEND_BYTES_MAX;
+use crate::parts::{Caller, Network, Owner, Rows, Storage};
+use crate::snapshot::SnapshotStaging;
+use crate::storage::RaftStorage;
+use crate::types::{GroupId, NodeId};
+use crate::worker::WorkerOptions;
+use std::hash::{BuildHasher, RandomState};
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+const WORKERS_MAX: usize = 256;
+
+/// How a node behaves. Begin with `Options::default()`, and set fields.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    /// Threads that run groups; a group runs on one. Default: 1.
+    pub workers: usize,
+    /// How long a call tries. Default: 10 s.
+    pub timeout: Duration,
+    /// Timeouts, leases and windows of every group; the same on all nodes. By default 64 MiB of log are kept for a member that is away.
+    pub raft: raft_core::Options,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            workers: 1,
+            timeout: Duration::from_secs(10),
+            raft: raft_core::Options {
+                kept_bytes_max: 64 << 20,
+                ..raft_core::Options::default()
+            },
+        }
+    }
+}
+
+impl Options {
+    fn check(&self, node: NodeId) -> Result<(), StartError> {
+        let rules = [
+            (node.0 > 0, "nodes are numbered from 1".to_owned()),
+            (
+                (1..=WORKERS_MAX).contains(&self.workers),
+                format!("workers must be 1 to {WORKERS_MAX}"),
+            ),
+            (!self.timeout.is_zero(), "timeout must not be zero".to_owned()),
+            (
+                self.raft.append_bytes_max <= APPEND_BYTES_MAX,
+                format!("append_bytes_max must be at most {APPEND_BYTES_MAX}"),
+            ),
+        ];
+        let broken = rules
+            .into_iter()
+            .filter(|(holds, _)| !holds)
+            .map(|(_, text)| text);
+        let faults: Vec<String> = broken.chain(self.raft.faults().map(str::to_owned)).collect();
+        faults.is_empty().then_some(()).ok_or(StartError::Options(faults))
+    }
+}
+
+/// A node that is not started yet.
+pub struct Builder<S, N, M> {
+    id: NodeId,
+    storage: S,
+    network: N,
+    make: Make<M>,
+    options: Options,
+}
+
+impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
+    /// `machine` makes a group's state as it is before its first command: the same on every node, and at every start. It may be called
+    /// more than once for a group.
+    pub fn new(
+        id: NodeId,
+        storage: S,
+        network: N,
+        machine: impl Fn(GroupId) -> M + Send + Sync + 'static,
+    ) -> Builder<S, N, M> {
+        Builder {
+            id,
+            storage,
+            network,
+            make: Arc::new(machine),
+            options: Options::default(),
+        }
+    }
+
+    /// Other options than the defaults.
+    pub fn options(self, options: Options) -> Builder<S, N, M> {
+        Builder { options, ..self }
+    }
+
+    /// Opens disk and network, and lets the groups on the disk go on. Blocks while it reads the disk; needs no runtime.
+    pub fn start(self) -> Result<Node<M>, StartError> {
+        let (id, network, options) = (self.id, self.network, self.options);
+        options.check(id)?;
+        let background = Background::start().map_err(StartError::Thread)?;
+        let living = Living::default();
+        let adapter = |rows| Adapter::sharing(rows, Arc::clone(&self.make), living.clone());
+        let disk = Disk::open(id, options.workers, self.storage, &network, adapter)?;
+
+        let intake = Intake::new(options.workers, InboxLimits::default());
+        let (signals, (calls, called)) = (Arc::<Signals>::default(), mpsc::unbounded_channel());
+        let door = Door {
+            intake: intake.clone(),
+            snapshots: intake.snapshots(disk.staging),
+            roster: Arc::clone(&disk.roster),
+            signals: Arc::clone(&signals),
+            calls,
+        };
+        let caller = Caller {
+            node: id,
+            incarnation: disk.incarnation,
+            introduction: disk.roster.introduction(),
+        };
+        let promises = Promises::new(network.calling_time());
+        let network = network
+            .open(caller, Arc::new(door))
+            .map_err(StartError::Network)?;
+
+        let sinks = (0..options.workers).map(|worker| intake.sink(worker, network.clone()));
+        disk.roster
+            .storage()
+            .as_ref()
+            .expect("it is open")
+            .start(sinks.collect());
+        let tallies = Arc::new(Tallies::new(options.workers));
+        let (way_out, of_workers) = (Arc::new(network.clone()), worker_options(&options));
+        let host = Host::start(intake.clone(), way_out, disk.parts, &of_workers, tallies.clone());
+        let shared = Arc::new(Shared {
+            id,
+            options,
+            intake,
+            rafts: host.rafts(),
+            network,
+            roster: disk.roster,
+            living,
+            promises,
+            background,
+            signals,
+            check: |payload| Adapter::<M>::read_command(payload).map(drop),
+        });
+        shared.spread();
+        shared
+            .background
+            .runtime
+            .spawn(Arc::clone(&shared).attend(called));
+        Ok(Node {
+            shared,
+            host: Some(host),
+            tallies,
+            machine: PhantomData,
+        })
+    }
+}
+
+impl<S, N, M> std::fmt::Debug for Builder<S, N, M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Builder({}, {:?})", self.id, self.options)
+    }
+}
+
+/// An open disk on which nothing runs yet.
+struct Disk<L, M> {
+    /// Each worker's groups, with their states loaded.
+    parts: Vec<WorkerParts<L, Adapter<M>>>,
+    roster: Arc<Roster>,
+    staging: Arc<dyn SnapshotStaging>,
+    incarnation: u64,
+}
+
+impl<L: RaftStorage, M: Machine> Disk<L, M> {
+    fn open(
+        node: NodeId,
+        workers: usize,
+        storage: impl Storage<Log = L>,
+        network: &impl Network,
+        adapter: impl Fn(Box<dyn Rows>) -> Adapter<M>,
+    ) -> Result<Disk<L, M>, StartError> {
+        let address = network.address(node).map_err(StartError::Network)?;
+        let cluster = network.cluster();
+        let opened = storage
+            .open(Owner {
+                cluster,
+                node,
+                workers,
+            })
+            .map_err(StartError::Storage)?;
+        let of_worker = |(storage, rows)| WorkerParts {
+            storage,
+            machine: adapter(rows),
+            restored: Vec::new(),
+        };
+        let mut parts: Vec<_> = opened.workers.into_iter().map(of_worker).collect();
+        for found in opened.groups {
+            let (group, worker) = (found.group, worker_of(found.group, workers));
+            let loaded = parts[worker].machine.load(group);
+            loaded.map_err(|why| StartError::Load { group, why })?;
+            parts[worker].restored.push(found);
+        }
+        let logs = parts.iter().map(|parts| parts.storage.payload_bytes_max());
+        let own = Introduction::new(
+            opened.disk,
+            opened.incarnation,
+            address,
+            logs.fold(BODY_BYTES_MAX, usize::min),
+        );
+        let staging = opened.storage.staging();
+        let roster = Roster::begin(node, own, network.peers(), &opened.roster, opened.storage);
+        Ok(Disk {
+            parts,
+            roster: Arc::new(roster.map_err(StartError::Storage)?),
+            staging,
+            incarnation: opened.incarnation,
+        })
+    }
+}
+
+fn worker_options(options: &Options) -> WorkerOptions {
+    WorkerOptions {
+        replica: options.raft.clone(),
+        patience: options.raft.election_timeout_max.saturating_mul(2),
+        seed: RandomState::new().hash_one(()),
+        ..WorkerOptions::default()
+    }
+}

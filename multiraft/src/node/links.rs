@@ -1,0 +1,107 @@
+//! Between the network and the node: what arrives, and the task that keeps links and rosters in step.
+
+use super::calls::{Miss, Request, pack};
+use super::roster::{Known, Roster};
+use super::shared::{Shared, Signals};
+use crate::bulk::{BulkReceiver, BulkSink};
+use crate::host::Intake;
+use crate::parts::{Arrivals, Rejection};
+use crate::receiving::Snapshots;
+use crate::types::NodeId;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// A call, and where its answer goes. The network bounds how many are unanswered.
+pub(super) type Call = (Bytes, Box<dyn FnOnce(Bytes) + Send>);
+
+/// Where the network delivers.
+pub(super) struct Door {
+    pub(super) intake: Intake,
+    pub(super) snapshots: Snapshots,
+    pub(super) roster: Arc<Roster>,
+    pub(super) signals: Arc<Signals>,
+    pub(super) calls: mpsc::UnboundedSender<Call>,
+}
+
+impl BulkSink for Door {
+    fn begin(&self, from: NodeId, header: Bytes) -> Result<Box<dyn BulkReceiver>, String> {
+        self.snapshots.begin(from, header)
+    }
+}
+
+impl Arrivals for Door {
+    fn admit(&self, node: NodeId, introduction: &[u8]) -> Result<(), Rejection> {
+        if self.roster.admit(node, introduction)? {
+            self.signals.news.notify_one();
+        }
+        Ok(())
+    }
+
+    fn banned(&self, node: NodeId) -> Option<Rejection> {
+        self.roster.banned(node)
+    }
+
+    fn linked(&self, _node: NodeId) {
+        self.signals.news.notify_one();
+    }
+
+    fn frame(&self, from: NodeId, frame: Bytes) {
+        if let Err(why) = self.intake.deliver(from, &frame) {
+            tracing::warn!(peer = from.0, %why, "a frame cannot be read");
+        }
+    }
+
+    fn congested(&self, node: NodeId) {
+        self.intake.unreachable(node);
+    }
+
+    fn call(&self, _from: NodeId, payload: Bytes, reply: Box<dyn FnOnce(Bytes) + Send>) {
+        let _ = self.calls.send((payload, reply)); // the node has stopped
+    }
+
+    fn end(&self, why: String) {
+        tracing::error!(%why, "this node stops");
+        self.signals.end(&self.intake, why);
+    }
+}
+
+impl Shared {
+    /// Runs until the node stops.
+    pub(super) async fn attend(self: Arc<Self>, mut calls: mpsc::UnboundedReceiver<Call>) {
+        let mut ended = std::pin::pin!(self.signals.ended());
+        loop {
+            tokio::select! {
+                _ = &mut ended => return,
+                () = self.signals.news.notified() => self.spread(),
+                Some((call, reply)) = calls.recv() => {
+                    let shared = Arc::clone(&self);
+                    tokio::spawn(async move { reply(shared.serve(call).await) });
+                }
+            }
+        }
+    }
+
+    /// Tells the roster to the network, and to every node. Who misses it hears it when its link comes up.
+    pub(super) fn spread(&self) {
+        let known = self.roster.known().clone();
+        for node in &known.forgotten {
+            self.network.remove_peer(*node);
+        }
+        let call = pack(&Request::Learn(known), &[]);
+        for (node, address) in self.roster.peers() {
+            self.network.set_peer(node, &address);
+            self.network.call(node, call.clone(), Box::new(drop));
+        }
+    }
+
+    pub(super) fn learn(&self, known: Known) -> Result<(), Miss> {
+        if self.roster.learn(known).map_err(Miss::Later)? {
+            self.signals.news.notify_one();
+        }
+        if let Some(rejection) = self.roster.banned(self.id) {
+            self.signals.end(&self.intake, rejection.words);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! Takes a request to whoever can answer it, again and again until the time is over. A write is sent again only after a definite refusal.
+
+use super::Error;
+use super::calls::{Attempt, Miss, Request};
+use super::shared::Shared;
+use crate::types::{GroupId, NodeId};
+use bytes::Bytes;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Waits between attempts, twice as long each time.
+pub(super) struct Pauses(Duration);
+
+impl Pauses {
+    pub(super) fn new() -> Pauses {
+        Pauses(PAUSE_MIN)
+    }
+
+    /// An error once the node has stopped.
+    pub(super) async fn wait(&mut self, shared: &Shared) -> Result<(), Error> {
+        shared.runs()?;
+        shared.background.after(self.0).await;
+        self.0 = PAUSE_MAX.min(self.0 * 2);
+        shared.runs()
+    }
+}
+
+/// One request on its way.
+pub(super) struct Journey<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) group: GroupId,
+    pub(super) request: Request,
+    pub(super) body: Bytes,
+    /// Whom to ask while this node has no replica: the last one that answered.
+    pub(super) guide: &'a AtomicU64,
+}
+
+/// What is said if the time ends now.
+struct Standing {
+    obstacle: String,
+    /// An attempt may have had an effect.
+    is_unsure: bool,
+    /// One is under way.
+    is_asking: bool,
+}
+
+impl Journey<'_> {
+    pub(super) async fn run(self, timeout: Duration) -> Result<Bytes, Error> {
+        self.shared.runs()?;
+        let mut standing = Standing {
+            obstacle: "no answer came: is a majority of the voters up?".to_owned(),
+            is_unsure: false,
+            is_asking: false,
+        };
+        let attempts = self.attempts(&mut standing);
+        let outcome = self.shared.background.within(timeout, attempts).await;
+        let has_effect = matches!(self.request, Request::Write(_) | Request::Change(..));
+        match outcome {
+            Some(Err(Error::Stopped(_))) | None
+                if has_effect && (standing.is_unsure || standing.is_asking) =>
+            {
+                Err(Error::Unknown)
+            }
+            Some(outcome) => outcome,
+            None => Err(Error::Unavailable(standing.obstacle)),
+        }
+    }
+
+    async fn attempts(&self, standing: &mut Standing) -> Result<Bytes, Error> {
+        let mut pauses = Pauses::new();
+        loop {
+            standing.is_asking = true;
+            let attempt = self.attempt().await;
+            standing.is_asking = false;
+            match attempt {
+                Ok(answer) => return Ok(answer),
+                Err(Miss::Failed(Error::Unknown)) if !matches!(self.request, Request::Write(_)) => {
+                    standing.is_unsure = true;
+                }
+                Err(Miss::Failed(error)) => return Err(error),
+                Err(Miss::Later(why)) => standing.obstacle = why,
+                Err(Miss::Leader(_)) => standing.obstacle = "leadership changes".to_owned(),
+                Err(Miss::NoReplica) => {
+                    standing.obstacle = format!("no node that was asked has {}: was it founded?", self.group);
+                }
+            }
+            pauses.wait(self.shared).await?;
+        }
+    }
+
+    /// Here first: a replica knows its leader better than any cache.
+    async fn attempt(&self) -> Attempt {
+        match self.shared.ask(self.shared.id, &self.request, &self.body).await {
+            Err(Miss::Leader(leader)) => self.ask_leader(leader).await,
+            Err(Miss::NoReplica) => self.ask_around().await,
+            attempt => attempt,
+        }
+    }
+
+    /// The network takes seconds to give a dead node up; the group has another leader long before.
+    async fn ask_leader(&self, leader: NodeId) -> Attempt {
+        let deposed = async {
+            loop {
+                let shared = self.shared;
+                shared
+                    .background
+                    .after(shared.options.raft.election_timeout_max)
+                    .await;
+                let status = shared.status(self.group).await;
+                let now = status.and_then(|status| status.membership.nodes.get(&status.leader?).copied());
+                if now.is_some_and(|now| now != leader) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            attempt = self.shared.ask(leader, &self.request, &self.body) => attempt,
+            () = deposed => Err(Error::Unknown.into()),
+        }
+    }
+
+    /// Every other node in turn, from the guide on, until one takes it.
+    async fn ask_around(&self) -> Attempt {
+        let mut nodes: Vec<NodeId> = self.shared.roster.peers().into_keys().collect();
+        let first = nodes.partition_point(|node| node.0 < self.guide.load(Ordering::Relaxed));
+        nodes.rotate_left(first);
+        let mut miss = Miss::NoReplica;
+        for mut node in nodes {
+            let mut attempt = self.shared.ask(node, &self.request, &self.body).await;
+            if let Err(Miss::Leader(leader)) = attempt {
+                node = leader;
+                attempt = self.shared.ask(node, &self.request, &self.body).await;
+            }
+            match attempt {
+                Err(Miss::NoReplica) => {}
+                Err(later @ (Miss::Later(_) | Miss::Leader(_))) => miss = later,
+                ended => {
+                    self.guide.store(node.0, Ordering::Relaxed);
+                    return ended;
+                }
+            }
+        }
+        Err(miss)
+    }
+}

@@ -1,0 +1,151 @@
+//! What a node's handles share, and how it answers a request: its own, or another node's.
+
+use super::Error;
+use super::adapter::Living;
+use super::background::Background;
+use super::builder::Options;
+use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
+use super::founding::Promises;
+use super::roster::Roster;
+use crate::host::{Failure, Intake, Rafts};
+use crate::parts::{CallFault, OpenNetwork};
+use crate::types::{GroupId, NodeId, Refusal};
+use bytes::Bytes;
+use raft_core::Status;
+use std::sync::Arc;
+use tokio::sync::{Notify, oneshot, watch};
+
+/// One running node, without the type of its machine.
+pub(super) struct Shared {
+    pub(super) id: NodeId,
+    pub(super) options: Options,
+    pub(super) intake: Intake,
+    pub(super) rafts: Rafts,
+    pub(super) network: Arc<dyn OpenNetwork>,
+    pub(super) roster: Arc<Roster>,
+    pub(super) living: Living,
+    pub(super) promises: Promises,
+    pub(super) background: Background,
+    pub(super) signals: Arc<Signals>,
+    /// Whether the program here can read a command.
+    pub(super) check: fn(&[u8]) -> Result<(), Error>,
+}
+
+/// What the network may tell before the rest of the node exists.
+#[derive(Default)]
+pub(super) struct Signals {
+    /// The roster changed, or somebody who may not know it is linked.
+    pub(super) news: Notify,
+    /// Why the node has stopped.
+    pub(super) ended: watch::Sender<Option<String>>,
+}
+
+impl Signals {
+    /// Stops the workers. The first reason stays.
+    pub(super) fn end(&self, intake: &Intake, why: String) {
+        self.ended.send_modify(|ended| {
+            ended.get_or_insert(why);
+        });
+        intake.stop();
+    }
+
+    pub(super) async fn ended(&self) -> Error {
+        let mut ended = self.ended.subscribe();
+        let why = ended.wait_for(Option::is_some).await.map(|why| why.clone());
+        Error::Stopped(why.ok().flatten().unwrap_or_default())
+    }
+}
+
+impl Shared {
+    /// An error once the node has stopped.
+    pub(super) fn runs(&self) -> Result<(), Error> {
+        let why = self.signals.ended.borrow().clone();
+        why.map_or(Ok(()), |why| Err(Error::Stopped(why)))
+    }
+
+    /// Asks one node, once.
+    pub(super) async fn ask(&self, node: NodeId, request: &Request, body: &Bytes) -> Attempt {
+        if node == self.id {
+            return self.answer(request, body).await;
+        }
+        let (sender, reply) = oneshot::channel();
+        let answer = Box::new(|reply| drop(sender.send(reply)));
+        self.network.call(node, pack(request, body), answer);
+        match reply.await {
+            Ok(Ok(reply)) => unpack_attempt(&reply),
+            Ok(Err(CallFault::NotSent(why))) => Err(Miss::Later(format!("{node} cannot be reached: {why}"))),
+            _ => Err(Error::Unknown.into()),
+        }
+    }
+
+    /// Answers another node's call.
+    pub(super) async fn serve(&self, call: Bytes) -> Bytes {
+        let attempt = async {
+            let (request, body) = unpack(&call)?;
+            match (self.answer(&request, &body).await?, request) {
+                (body, _) if body.len() <= BODY_BYTES_MAX => Ok(body),
+                (_, Request::Write(_)) => Err(Error::Unknown.into()),
+                (body, _) => Err(too_large(body.len(), BODY_BYTES_MAX).into()),
+            }
+        };
+        pack_attempt(&attempt.await)
+    }
+
+    async fn answer(&self, request: &Request, body: &Bytes) -> Attempt {
+        let done = match request {
+            Request::Write(group) => return self.write(*group, body).await,
+            Request::Read(group, policy) => {
+                return Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?);
+            }
+            Request::Members(group) => return self.members(*group).await,
+            Request::Change(group, goals) => self.change(*group, goals).await,
+            Request::Transfer(group, node) => self.transfer(*group, *node).await,
+            Request::Promise(group, founders) => self.promise(*group, founders),
+            Request::Bear(group, founders) => self.bear(*group, founders),
+            Request::Release(node) => self.release(*node).await,
+            Request::Learn(known) => self.learn(known.clone()),
+        };
+        done.map(|()| Bytes::new())
+    }
+
+    async fn write(&self, group: GroupId, payload: &Bytes) -> Attempt {
+        let most = self.roster.payload_bytes_max();
+        if payload.len() > most {
+            return Err(too_large(payload.len(), most).into());
+        }
+        // A command that is committed and cannot be read would end every replica.
+        (self.check)(payload)?;
+        Ok(self.rafts.of(group).write(payload.clone()).await?)
+    }
+
+    /// The replica here, as it is now; None also while it waits for its first snapshot.
+    pub(super) async fn status(&self, group: GroupId) -> Option<Status> {
+        let status = self.rafts.of(group).status().await;
+        status.filter(|status| !status.membership.nodes.is_empty())
+    }
+}
+
+pub(super) fn too_large(bytes: usize, most: usize) -> Error {
+    Error::TooLarge { bytes, most }
+}
+
+impl From<Failure> for Miss {
+    fn from(failure: Failure) -> Miss {
+        use raft_core::ChangeRefused::{NoVoters, TooMany};
+        let Failure::Refused(refusal) = failure else {
+            return Error::Unknown.into();
+        };
+        match refusal {
+            Refusal::NotLeader(Some(node)) => Miss::Leader(node),
+            Refusal::NotLeader(None) => {
+                Miss::Later("no leader is known: is a majority of the voters up?".to_owned())
+            }
+            Refusal::NoSuchGroup => Miss::NoReplica,
+            Refusal::NoSpace => Error::NoSpace.into(),
+            Refusal::TooLarge | Refusal::NotVoter | Refusal::Change(NoVoters | TooMany) => {
+                Error::Invalid(refusal.to_string()).into()
+            }
+            Refusal::Overloaded | Refusal::Change(_) | Refusal::Stopping => Miss::Later(refusal.to_string()),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! [`MemNetwork`] as a [`Network`] for `node::Builder`. A node is told of all that were ever started on it, and is linked at its start to
+//! those that run, if both sides admit each other. A cut drops frames and calls, and ends no link.
+
+use super::mem_network::{MemLink, MemNetwork};
+use crate::bulk::{Bulk, BulkHandle, refuse_bulk};
+use crate::network::{Outgoing, RaftNetwork};
+use crate::parts::{Answer, Arrivals, CallFault, Caller, Cause, Network, OpenNetwork};
+use crate::types::NodeId;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The nodes that were started on a network.
+#[derive(Default)]
+pub(super) struct Links {
+    /// None: it has stopped.
+    nodes: BTreeMap<NodeId, Option<Running>>,
+    /// Both ways.
+    up: BTreeSet<(NodeId, NodeId)>,
+}
+
+#[derive(Clone)]
+struct Running {
+    caller: Caller,
+    arrivals: Arc<dyn Arrivals>,
+}
+
+impl Running {
+    fn admits(&self, other: &Running) -> bool {
+        let verdict = self.arrivals.admit(other.caller.node, &other.caller.introduction);
+        if let Err(rejection) = &verdict
+            && rejection.is_final
+        {
+            other.arrivals.end(rejection.words.clone());
+        }
+        verdict.is_ok()
+    }
+}
+
+impl Network for MemNetwork {
+    fn cluster(&self) -> [u8; 16] {
+        [0; 16]
+    }
+
+    fn address(&self, _node: NodeId) -> Result<String, Cause> {
+        Ok(String::new())
+    }
+
+    fn peers(&self) -> BTreeMap<NodeId, String> {
+        self.links()
+            .nodes
+            .keys()
+            .map(|node| (*node, String::new()))
+            .collect()
+    }
+
+    fn calling_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause> {
+        let (node, new) = (caller.node, Running { caller, arrivals });
+        let mut links = self.links();
+        if links.nodes.get(&node).is_some_and(Option::is_some) {
+            return Err(format!("{node} runs already").into());
+        }
+        let receiver = Arc::clone(&new.arrivals);
+        self.listen(node, Arc::new(move |from, frame| receiver.frame(from, frame)));
+        self.take_bulk(node, new.arrivals.clone());
+        let Links { nodes, up } = &mut *links;
+        for old in nodes
+            .values()
+            .flatten()
+            .filter(|old| old.admits(&new) && new.admits(old))
+        {
+            up.extend([(node, old.caller.node), (old.caller.node, node)]);
+            old.arrivals.linked(node);
+            new.arrivals.linked(old.caller.node);
+        }
+        nodes.insert(node, Some(new));
+        Ok(Arc::new(Open(node, self.link(node))))
+    }
+}
+
+struct Open(NodeId, MemLink);
+
+impl Open {
+    fn linked(&self, to: NodeId) -> Option<Arc<dyn Arrivals>> {
+        let links = self.1.network().links();
+        let running = links.nodes.get(&to)?.as_ref()?;
+        links
+            .up
+            .contains(&(self.0, to))
+            .then(|| Arc::clone(&running.arrivals))
+    }
+}
+
+impl RaftNetwork for Open {
+    fn send(&self, outgoing: Outgoing) {
+        if self.linked(outgoing.to).is_some() {
+            self.1.send(outgoing);
+        }
+    }
+
+    fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
+        match self.linked(bulk.to) {
+            Some(_) => self.1.send_bulk(bulk),
+            None => refuse_bulk(bulk, "no link is up"),
+        }
+    }
+}
+
+impl OpenNetwork for Open {
+    fn set_peer(&self, _node: NodeId, _address: &str) {}
+
+    fn remove_peer(&self, node: NodeId) {
+        let mut links = self.1.network().links();
+        links
+            .up
+            .retain(|way| ![(self.0, node), (node, self.0)].contains(way));
+        if let (Some(Some(we)), Some(Some(they))) = (links.nodes.get(&self.0), links.nodes.get(&node)) {
+            we.admits(they); // as it would call again, and hear why not
+        }
+    }
+
+    fn call(&self, to: NodeId, payload: Bytes, answer: Answer) {
+        let (from, network) = (self.0, self.1.network().clone());
+        let Some(arrivals) = self.linked(to).filter(|_| !network.is_cut((from, to))) else {
+            return answer(Err(CallFault::NotSent("no link is up".to_owned())));
+        };
+        let mut waiting = Waiting(Some(answer));
+        let reply = move |reply| {
+            if !network.is_cut((to, from)) {
+                waiting.tell(Ok(reply));
+            }
+        };
+        arrivals.call(from, payload, Box::new(reply));
+    }
+
+    fn close(&self) {
+        let network = self.1.network();
+        let mut links = network.links();
+        network.leave(self.0);
+        links.up.retain(|(from, to)| *from != self.0 && *to != self.0);
+        links.nodes.insert(self.0, None);
+    }
+}
+
+/// A call that is not answered yet.
+struct Waiting(Option<Answer>);
+
+impl Waiting {
+    fn tell(&mut self, outcome: Result<Bytes, CallFault>) {
+        if let Some(answer) = self.0.take() {
+            answer(outcome);
+        }
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.tell(Err(CallFault::Lost));
+    }
+}

@@ -1,0 +1,163 @@
+//! The store as the disk of `multiraft::node::Builder`: a directory with the store's two files, and the node's roster in a third.
+
+use crate::files::{Files, sync_name};
+use crate::options::{ClusterId, Identity, Options};
+use crate::state::WorkerState;
+use crate::storage::WorkerStorage;
+use crate::store::Store;
+use bytes::Bytes;
+use multiraft::parts::{Cause, OpenStorage, Opened, Owner, Rows, Storage, Visit};
+use multiraft::{CompletionSink, CutId, EntryId, GroupId, RaftStorage, ReplicaId, SnapshotStaging};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Its bytes, then their CRC-32, little endian.
+const ROSTER: &str = "roster";
+
+/// A node's data directory. It is made if it is not there.
+#[derive(Clone, Debug)]
+pub struct Directory {
+    path: PathBuf,
+    options: Options,
+}
+
+impl Directory {
+    /// With the sizes of [`Options::small`]: a log of 64 MiB, which takes commands of just under 8 MiB.
+    pub fn new(path: impl Into<PathBuf>) -> Directory {
+        Directory {
+            path: path.into(),
+            options: Options::small(1),
+        }
+    }
+
+    /// With other sizes. [`Options::workers`] is the builder's to say.
+    pub fn options(self, options: Options) -> Directory {
+        Directory { options, ..self }
+    }
+}
+
+impl Storage for Directory {
+    type Log = WorkerStorage;
+
+    fn open(self, owner: Owner) -> Result<Opened<WorkerStorage>, Cause> {
+        let Directory { path, mut options } = self;
+        options.workers = owner.workers;
+        make(&path).map_err(|why| format!("cannot make {}: {why}", path.display()))?;
+        let identity = Identity {
+            cluster: ClusterId(owner.cluster),
+            node: owner.node,
+        };
+        let opened = Store::open_files(&Files::in_directory(&path), identity, options)?;
+        let (store, roster) = (opened.store, path.join(ROSTER));
+        // Each worker has an equal share of what is free of the ring, and two checkpoints free half of it for certain.
+        let (ring, largest) = (store.stats().ring_bytes, store.payload_bytes_max() as u64);
+        if ring / 2 / (owner.workers as u64) < largest {
+            let (workers, mib) = (owner.workers, 32 * owner.workers);
+            return Err(format!("a log of {ring} bytes is too small for {workers} workers: give it {mib} MiB with `Options::with_ring`").into());
+        }
+        let of_worker = |worker| {
+            (
+                store.storage(worker),
+                Box::new(store.state(worker)) as Box<dyn Rows>,
+            )
+        };
+        Ok(Opened {
+            workers: (0..owner.workers).map(of_worker).collect(),
+            groups: opened.groups,
+            disk: opened.file_uuid,
+            incarnation: opened.incarnation,
+            roster: read_roster(&roster).map_err(|why| format!("{}: {why}", roster.display()))?,
+            storage: Box::new(Open { store, roster }),
+        })
+    }
+}
+
+/// The names of new directories must be as durable as what is in them.
+fn make(path: &Path) -> io::Result<()> {
+    let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
+    let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
+    fs::create_dir_all(path)?;
+    new.into_iter().try_for_each(sync_name)
+}
+
+fn read_roster(path: &Path) -> io::Result<Vec<u8>> {
+    let file = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        file => file?,
+    };
+    match file.split_last_chunk() {
+        Some((roster, sum)) if crc32fast::hash(roster).to_le_bytes() == *sum => Ok(roster.to_vec()),
+        _ => Err(io::Error::other(
+            "it is damaged; delete it, and start the node with the address of another one, from which it learns the rest",
+        )),
+    }
+}
+
+struct Open {
+    store: Store,
+    roster: PathBuf,
+}
+
+impl OpenStorage for Open {
+    fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
+        self.store.start(sinks);
+    }
+
+    fn staging(&self) -> Arc<dyn SnapshotStaging> {
+        self.store.staging()
+    }
+
+    fn has_buried(&self, group: GroupId) -> bool {
+        !self.store.storage(0).may_bear(group, ReplicaId(0))
+    }
+
+    fn keep_roster(&self, roster: &[u8]) -> io::Result<()> {
+        let next = self.roster.with_extension("next");
+        let mut file = File::create(&next)?;
+        file.write_all(&[roster, &crc32fast::hash(roster).to_le_bytes()].concat())?;
+        file.sync_all()?;
+        fs::rename(&next, &self.roster)?;
+        sync_name(&self.roster)
+    }
+
+    fn close(self: Box<Self>) {
+        self.store.close_soon();
+    }
+}
+
+impl Rows for WorkerState {
+    fn get(&self, group: GroupId, key: &[u8]) -> Option<Bytes> {
+        WorkerState::get(self, group, key)
+    }
+
+    fn scan(&self, group: GroupId, start: &[u8], end: &[u8], visit: &mut Visit<'_>) {
+        WorkerState::scan(self, group, start, Some(end), visit);
+    }
+
+    fn put(&mut self, group: GroupId, key: &[u8], value: Bytes) {
+        WorkerState::put(self, group, key, value);
+    }
+
+    fn delete(&mut self, group: GroupId, key: &[u8]) {
+        WorkerState::delete(self, group, key);
+    }
+
+    /// Positions are marked only here, where what the machine holds in memory is among the rows. So a clean stop writes no rows of a
+    /// later position without it, and the next start applies those entries again.
+    fn freeze(&mut self, cut: CutId, applied: &[(GroupId, EntryId)]) {
+        for (group, entry) in applied {
+            self.mark_applied(*group, *entry);
+        }
+        WorkerState::freeze(self, cut);
+    }
+
+    fn install(&mut self, group: GroupId) {
+        WorkerState::install(self, group);
+    }
+
+    fn forget(&mut self, group: GroupId) {
+        WorkerState::forget(self, group);
+    }
+}
