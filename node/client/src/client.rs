@@ -8,8 +8,9 @@ use crate::limits::{
 };
 use crate::link::{NotQueued, Outstanding, Shared, State, keep};
 use crate::protocol::{
-    AuditRow, Call, ClockRow, Expect, LoadRow, NodeRow, Operation, RangeRow, Reason, Rejection, ReplicaRow,
-    Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status,
+    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, RangeRow, Reason, Rejection,
+    ReplicaRow, Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, UNSUPPORTED,
+    Unreadable,
 };
 use crate::session::{Session, Wanted};
 use crate::tls::Tls;
@@ -54,7 +55,7 @@ impl ClientOptions {
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     /// None: writes are sent once. It begins with the first write.
     session: Option<Arc<OnceCell<Session>>>,
     _task: Arc<Task>,
@@ -166,7 +167,7 @@ impl Client {
         .await
     }
 
-    /// Writes a key.
+    /// Writes a key. It does not expire, also if it did before.
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.call(
             Request::Put {
@@ -219,30 +220,19 @@ impl Client {
         .await
     }
 
-    /// Writes a key (None: deletes it) if it is as expected.
+    /// Writes a key (None: deletes it) if it is as expected. What it writes does not expire.
     pub async fn cas(
         &self,
         key: &[u8],
         condition: Condition<'_>,
         value: Option<&[u8]>,
     ) -> Result<Swapped, Error> {
-        let expect = match condition {
-            Condition::Absent => Expect::Absent,
-            Condition::Present => Expect::Present,
-            Condition::Version(version) => Expect::Version(version),
-            Condition::Value(value) => Expect::Value(Slice(value)),
-        };
         let request = Request::Cas {
             key: Slice(key),
-            expect,
+            expect: expect(condition),
             value: value.map(Slice),
         };
-        self.call(request, |_, response| match response {
-            Response::Swapped(version) => Ok(Swapped::Yes(version)),
-            Response::Mismatch(version) => Ok(Swapped::No(version)),
-            other => unexpected(&other),
-        })
-        .await
+        self.call(request, swapped).await
     }
 
     /// Puts and deletes all at once. All keys must share one `{tag}` prefix.
@@ -408,6 +398,18 @@ impl Client {
         self.shared.is_up()
     }
 
+    /// As `call`, for a request that the first nodes do not know: they take it for garbage, which tells nobody what to do.
+    pub(crate) async fn call_newer<T>(
+        &self,
+        request: Request<'_>,
+        read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        match self.call(request, read).await {
+            Err(error) if error.is_unsupported() => Err(Error::BadRequest(UNSUPPORTED.to_owned())),
+            outcome => outcome,
+        }
+    }
+
     /// Sends the request and reads its answer.
     async fn call<T>(
         &self,
@@ -418,7 +420,7 @@ impl Client {
         match &self.session {
             Some(session) if request.is_repeatable() => {
                 let session = session.get_or_try_init(|| self.begin_session()).await?;
-                self.call_until_answered(session, &request, read).await
+                self.call_until_answered(session, request, read).await
             }
             _ => self.exchange(request, read).await,
         }
@@ -460,24 +462,21 @@ impl Client {
     async fn call_until_answered<T>(
         &self,
         session: &Session,
-        write: &Request<'_>,
+        request: Request<'_>,
         read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + self.timeout;
-        let write = write.encode();
+        let mut call = Call {
+            timeout_ms: 0,
+            request,
+        };
         let mut wanted = session.mark(self.timeout, CLOCKS_DIFFER_MAX);
         let (mut is_open, mut wait) = (false, RESEND_WAIT_MIN);
         loop {
-            let request = Request::Once {
-                mark: wanted.mark,
-                write: Slice(&write),
-            };
-            let mut call = Call {
-                timeout_ms: 0,
-                request,
-            };
-            match self.attempt(&mut call, deadline, &read).await {
+            match self.attempt(&mut call, wanted.mark, deadline, &read).await {
                 Err(Error::Unknown) => is_open = true,
+                // An older node cannot tell what the one before it has done.
+                Err(error) if is_open && error.is_unsupported() => {}
                 Err(refused @ (Error::TimedOut | Error::BadRequest(_))) if !is_open => {
                     let better = self.better_mark(session, wanted, &refused, deadline).await;
                     wanted = better.ok_or(refused)?;
@@ -498,10 +497,11 @@ impl Client {
     async fn attempt<T>(
         &self,
         write: &mut Call<'_>,
+        mark: Mark,
         deadline: Instant,
         read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut outstanding = self.send(write, deadline).await?;
+        let mut outstanding = self.send(write, Some(mark), deadline).await?;
         match timeout_at(deadline, &mut outstanding.answer).await {
             Ok(Ok(payload)) => understand(&payload, true, read),
             Ok(Err(_)) | Err(_) => Err(Error::Unknown),
@@ -521,7 +521,7 @@ impl Client {
             request,
         };
         for _ in 0..2 {
-            let mut outstanding = self.send(&mut call, deadline).await?;
+            let mut outstanding = self.send(&mut call, None, deadline).await?;
             match timeout_at(deadline, &mut outstanding.answer).await {
                 Ok(Ok(payload)) => return understand(&payload, is_write, read),
                 Ok(Err(_)) | Err(_) if is_write => return Err(Error::Unknown),
@@ -533,10 +533,15 @@ impl Client {
     }
 
     /// Queues the call, waiting for a connection if there is none. Every error means that it was not sent.
-    async fn send(&self, call: &mut Call<'_>, deadline: Instant) -> Result<Outstanding, Error> {
+    async fn send(
+        &self,
+        call: &mut Call<'_>,
+        mark: Option<Mark>,
+        deadline: Instant,
+    ) -> Result<Outstanding, Error> {
         loop {
             call.timeout_ms = node_timeout(deadline);
-            match self.shared.enqueue(call) {
+            match self.shared.enqueue(call, mark) {
                 Ok(outstanding) => return Ok(outstanding),
                 Err(NotQueued::Full) => return Err(Error::Refused(Reason::Overloaded)),
                 Err(NotQueued::Down) => self.wait_until_up(deadline).await?,
@@ -572,9 +577,22 @@ fn node_timeout(deadline: Instant) -> u32 {
 /// Refuses what no node would take, before it fills the queue.
 fn check_size(request: &Request<'_>) -> Result<(), Error> {
     let size = match request {
-        Request::Put { key, value } => key.0.len() + value.0.len(),
-        Request::Cas { key, value, .. } => key.0.len() + value.map_or(0, |value| value.0.len()),
-        Request::Get { key } | Request::Delete { key } => key.0.len(),
+        Request::Put { key, value } | Request::PutWithTtl { key, value, .. } => key.0.len() + value.0.len(),
+        Request::Cas { key, expect, value } => {
+            key.0.len() + expected_size(expect) + value.map_or(0, |value| value.0.len())
+        }
+        Request::CasWithTtl {
+            key, expect, value, ..
+        } => key.0.len() + expected_size(expect) + value.0.len(),
+        Request::Get { key }
+        | Request::Delete { key }
+        | Request::Expire { key, .. }
+        | Request::Ttl { key }
+        | Request::Increment { key, .. } => key.0.len(),
+        Request::GetMany { keys } | Request::DeleteMany { keys } => {
+            keys.iter().map(|key| key.0.len() + 4).sum()
+        }
+        Request::Scan { start, end, .. } => start.0.len() + end.map_or(0, |end| end.0.len()),
         Request::Batch { operations } => operations.iter().map(operation_size).sum(),
         _ => 0,
     };
@@ -583,6 +601,22 @@ fn check_size(request: &Request<'_>) -> Result<(), Error> {
         return Err(Error::ValueTooLarge((REQUEST_BYTES_MAX - OVERHEAD) as u64));
     }
     Ok(())
+}
+
+pub(crate) fn expect(condition: Condition<'_>) -> Expect<'_> {
+    match condition {
+        Condition::Absent => Expect::Absent,
+        Condition::Present => Expect::Present,
+        Condition::Version(version) => Expect::Version(version),
+        Condition::Value(value) => Expect::Value(Slice(value)),
+    }
+}
+
+fn expected_size(expect: &Expect<'_>) -> usize {
+    match expect {
+        Expect::Value(value) => value.0.len(),
+        _ => 0,
+    }
 }
 
 fn operation(write: Write<'_>) -> Operation<'_> {
@@ -595,7 +629,7 @@ fn operation(write: Write<'_>) -> Operation<'_> {
 fn operation_size(operation: &Operation<'_>) -> usize {
     match operation {
         Operation::Put(key, value) => key.0.len() + value.0.len() + 16,
-        Operation::Delete(key) => key.0.len() + 8,
+        Operation::Delete(key) => key.0.len() + 12,
     }
 }
 
@@ -604,13 +638,16 @@ fn understand<T>(
     is_write: bool,
     read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    match Response::decode(payload) {
+    match Response::read(payload) {
         Ok(Response::Rejected(rejection)) => Err(rejected(rejection)),
         Ok(response) => read(payload, response),
         // What was done about a write whose answer cannot be read, nobody knows.
         Err(_) if is_write => Err(Error::Unknown),
         Err(_) if payload.is_empty() => Err(Error::Dropped),
-        Err(malformed) => Err(malformed.into()),
+        Err(newer @ Unreadable::Newer { .. }) => Err(Error::Protocol(format!(
+            "{newer}: the node is newer than this client, upgrade flotilla-client"
+        ))),
+        Err(unreadable) => Err(Error::Protocol(unreadable.to_string())),
     }
 }
 
@@ -626,20 +663,35 @@ fn rejected(rejection: Rejection) -> Error {
     }
 }
 
-fn done(_: &Bytes, response: Response<'_>) -> Result<(), Error> {
+pub(crate) fn swapped(_: &Bytes, response: Response<'_>) -> Result<Swapped, Error> {
+    match response {
+        Response::Swapped(version) => Ok(Swapped::Yes(version)),
+        Response::Mismatch(version) => Ok(Swapped::No(version)),
+        other => unexpected(&other),
+    }
+}
+
+pub(crate) fn integer(_: &Bytes, response: Response<'_>) -> Result<i64, Error> {
+    match response {
+        Response::Integer(number) => Ok(number),
+        other => unexpected(&other),
+    }
+}
+
+pub(crate) fn done(_: &Bytes, response: Response<'_>) -> Result<(), Error> {
     match response {
         Response::Done => Ok(()),
         other => unexpected(&other),
     }
 }
 
-fn unexpected<T>(response: &Response<'_>) -> Result<T, Error> {
+pub(crate) fn unexpected<T>(response: &Response<'_>) -> Result<T, Error> {
     let shown: String = format!("{response:?}").chars().take(80).collect();
     Err(Error::Protocol(shown))
 }
 
 /// A large value pins the frame it came in; a small one is copied, because frames share buffers.
-fn keep_slice(payload: &Bytes, slice: Slice<'_>) -> Bytes {
+pub(crate) fn keep_slice(payload: &Bytes, slice: Slice<'_>) -> Bytes {
     const COPIED_MAX: usize = 4096;
     if slice.0.len() <= COPIED_MAX {
         Bytes::copy_from_slice(slice.0)

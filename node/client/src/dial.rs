@@ -6,7 +6,7 @@ use crate::limits::{
     ACK_DELAY_MAX, DIAL_STAGGER, DIAL_TIMEOUT, IDLE_TIMEOUT, INITIAL_WINDOW, KEEP_ALIVE, PACKETS_PER_ACK,
     RECEIVE_WINDOW, SEND_WINDOW, SOCKET_BYTES, WRITE_BYTES_MAX,
 };
-use crate::protocol::{Call, Request, Response, SERVER_NAME};
+use crate::protocol::{Call, Rejection, Request, Response, SERVER_NAME, Version};
 use crate::tls::Tls;
 use bytes::BytesMut;
 use socket2::{Domain, Socket, Type};
@@ -22,6 +22,8 @@ pub(crate) struct Link {
     pub(crate) send: quinn::SendStream,
     pub(crate) receive: quinn::RecvStream,
     pub(crate) frames: Frames,
+    /// What the node speaks.
+    pub(crate) version: Version,
 }
 
 /// Knows the endpoints and how to reach them.
@@ -114,6 +116,7 @@ impl Dialer {
             send: stream.0,
             receive: stream.1,
             frames: Frames::default(),
+            version: Version::Two,
         };
         ping(&mut link)
             .await
@@ -125,7 +128,8 @@ impl Dialer {
     }
 }
 
-/// A handshake is complete for us before the node has seen our certificate; only an answer proves it took it.
+/// A handshake is complete for us before the node has seen our certificate; only an answer proves it took it. The
+/// answer is in the version to go on with: a node that does not speak ours refuses the ping in its own.
 async fn ping(link: &mut Link) -> Result<(), String> {
     let mut out = BytesMut::new();
     let timeout_ms = DIAL_TIMEOUT.as_millis() as u32;
@@ -133,7 +137,7 @@ async fn ping(link: &mut Link) -> Result<(), String> {
         timeout_ms,
         request: Request::Ping,
     }
-    .encode_frame(0, &mut out);
+    .encode_frame_in(link.version, 0, &mut out);
     link.send.write_all(&out).await.map_err(|e| e.to_string())?;
     loop {
         let chunk = link
@@ -144,8 +148,10 @@ async fn ping(link: &mut Link) -> Result<(), String> {
         let chunk = chunk.ok_or("the node closed the stream")?;
         link.frames.push(&chunk.bytes);
         if let Some((_, payload)) = link.frames.next().map_err(|e| e.to_string())? {
-            return match Response::decode(&payload) {
+            let offered = std::mem::replace(&mut link.version, Version::of(&payload));
+            return match Response::read(&payload) {
                 Ok(Response::Done) => Ok(()),
+                Ok(Response::Rejected(Rejection::BadRequest(_))) if link.version != offered => Ok(()),
                 Ok(other) => Err(format!("answered {other:?}")),
                 Err(malformed) => Err(malformed.to_string()),
             };

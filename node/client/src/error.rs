@@ -1,6 +1,6 @@
 //! What can go wrong, kept apart by what the caller may conclude from it.
 
-use crate::protocol::{Malformed, Reason};
+use crate::protocol::{Malformed, Reason, UNSUPPORTED};
 use thiserror::Error;
 
 /// Why a call brought no answer.
@@ -24,7 +24,7 @@ pub enum Error {
     /// The node dropped a read: it is stopping, or could not put the answer together.
     #[error("the node dropped the request")]
     Dropped,
-    /// The node does not understand the request; the text is its own.
+    /// The node does not understand the request, or cannot do it, and did nothing; the text says why.
     #[error("bad request: {0}")]
     BadRequest(String),
     /// The key is longer than this many bytes.
@@ -41,9 +41,48 @@ pub enum Error {
     Protocol(String),
 }
 
+impl Error {
+    /// Whether the node is too old for the call. It did nothing.
+    pub fn is_unsupported(&self) -> bool {
+        let Error::BadRequest(why) = self else {
+            return false;
+        };
+        why.starts_with(UNSUPPORTED) || *why == Malformed::Garbage.to_string()
+    }
+}
+
 impl From<Malformed> for Error {
     fn from(malformed: Malformed) -> Error {
         Error::Protocol(malformed.to_string())
+    }
+}
+
+/// Which keys of a write of several failed. All others were done.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{} of {keys} keys failed{}", failed.len(), first_of(failed))]
+#[non_exhaustive]
+pub struct Incomplete {
+    /// Their places among the keys of the call, in order, each with its error. That says whether the key may have been written.
+    pub failed: Vec<(usize, Error)>,
+    /// How many keys the call had.
+    pub keys: usize,
+}
+
+fn first_of(failed: &[(usize, Error)]) -> String {
+    let first = failed
+        .first()
+        .map(|(place, error)| format!(", first the one at {place}: {error}"));
+    first.unwrap_or_default()
+}
+
+/// The first error if nothing was done; otherwise [`Error::Unknown`], for every other error promises that.
+impl From<Incomplete> for Error {
+    fn from(Incomplete { failed, keys }: Incomplete) -> Error {
+        let is_untouched = failed.len() == keys && failed.iter().all(|(_, error)| *error != Error::Unknown);
+        match failed.into_iter().next() {
+            Some((_, first)) if is_untouched => first,
+            _ => Error::Unknown,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use crate::frames::Frames;
 use crate::protocol::{
     AuditRow, AuditVerdict, Call, ClockRow, ClockVerdict, Expect, HEAD_BYTES, LoadRow, Malformed, Mark,
     MemberRow, NodeRow, Operation, RangeRow, Reason, Rejection, ReplicaRole, ReplicaRow, Request, Response,
-    Row, Slice, Status, Versioned,
+    Row, Slice, Status, Version, Versioned,
 };
 use bytes::{Bytes, BytesMut};
 
@@ -15,7 +15,7 @@ pub fn call(data: &[u8]) -> bool {
         return false;
     };
     let mut frame = BytesMut::new();
-    call.encode_frame(1, &mut frame);
+    call.encode_frame_in(Version::of(data), 1, &mut frame);
     let again = Call::decode(&frame[HEAD_BYTES..]);
     assert_eq!(again, Ok(call), "what is read can be written and read again");
     true
@@ -26,7 +26,7 @@ pub fn response(data: &[u8]) -> bool {
     let Ok(response) = Response::decode(data) else {
         return false;
     };
-    let again = response.encode();
+    let again = response.encode_in(Version::of(data));
     assert_eq!(
         Response::decode(&again),
         Ok(response),
@@ -61,11 +61,10 @@ fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<(u64, Bytes)>, Re
     (found, Ok(()))
 }
 
-/// Requests: one of each kind.
-pub fn call_seeds() -> Vec<Vec<u8>> {
+fn requests() -> Vec<Request<'static>> {
     let (key, value) = (Slice(b"key"), Slice(b"\x00value\xff"));
     let cas = |expect, value| Request::Cas { key, expect, value };
-    let requests = vec![
+    vec![
         Request::Ping,
         Request::Get { key },
         Request::Put { key, value },
@@ -106,17 +105,51 @@ pub fn call_seeds() -> Vec<Vec<u8>> {
         Request::Inquire {
             question: Slice(br#"{"ask":"top"}"#),
         },
-    ];
-    let seed = |request| {
+    ]
+}
+
+/// Those that came with version 2.
+fn newer_requests() -> Vec<Request<'static>> {
+    let (key, value, ttl_ms) = (Slice(b"key"), Slice(b"\x00value\xff"), 30_000);
+    let (expect, keys) = (Expect::Version(300), vec![key, value]);
+    vec![
+        Request::PutWithTtl { key, value, ttl_ms },
+        Request::CasWithTtl {
+            key,
+            expect,
+            value,
+            ttl_ms,
+        },
+        Request::Expire { key, ttl_ms: None },
+        Request::Ttl { key },
+        Request::Increment {
+            key,
+            by: i64::MIN,
+            ttl_ms: Some(ttl_ms),
+        },
+        Request::GetMany { keys: keys.clone() },
+        Request::DeleteMany { keys },
+    ]
+}
+
+/// Each in the version that it came with, and the older ones in version 2 as well.
+fn in_versions<T: Clone>(older: Vec<T>, newer: Vec<T>) -> impl Iterator<Item = (Version, T)> {
+    let first = older.clone().into_iter().map(|one| (Version::One, one));
+    first.chain(older.into_iter().chain(newer).map(|one| (Version::Two, one)))
+}
+
+/// Requests: one of each kind.
+pub fn call_seeds() -> Vec<Vec<u8>> {
+    let seed = |(version, request)| {
         let mut frame = BytesMut::new();
         let call = Call {
             timeout_ms: 5_000,
             request,
         };
-        call.encode_frame(1, &mut frame);
+        call.encode_frame_in(version, 1, &mut frame);
         frame[HEAD_BYTES..].to_vec()
     };
-    requests.into_iter().map(seed).collect()
+    in_versions(requests(), newer_requests()).map(seed).collect()
 }
 
 fn replica() -> ReplicaRow {
@@ -196,8 +229,17 @@ fn responses() -> Vec<Response<'static>> {
 
 /// Responses: one of each kind.
 pub fn response_seeds() -> Vec<Vec<u8>> {
-    let seed = |response: Response<'_>| response.encode().to_vec();
-    responses().into_iter().map(seed).collect()
+    let newer = vec![
+        Response::Changed(true),
+        Response::Ttl {
+            exists: true,
+            left_ms: Some(30_000),
+        },
+        Response::Integer(i64::MAX),
+        Response::Values(vec![Some(Slice(b"value")), None]),
+    ];
+    let seed = |(version, response): (Version, Response<'_>)| response.encode_in(version).to_vec();
+    in_versions(responses(), newer).map(seed).collect()
 }
 
 /// Streams of responses.

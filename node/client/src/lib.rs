@@ -12,26 +12,41 @@
 //! assert_eq!(found.map(|found| found.value), Some("hello".into()));
 //! # Ok(()) }
 //! ```
+//!
+//! [`Client`] has all calls, [`Pool`] sends each key to the node that leads its range, and [`blocking::Client`] needs no runtime.
 
+pub mod blocking;
 mod client;
+mod counters;
 mod dial;
 mod error;
+mod expiry;
 mod frames;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod limits;
 mod link;
+mod many;
 mod pool;
 pub mod protocol;
 pub mod ranges;
+mod rows;
 mod session;
 mod tls;
+mod via;
 
 pub use client::{Client, ClientOptions, Condition, Found, Page, Swapped, Write};
-pub use error::{ConnectError, Error};
+pub use error::{ConnectError, Error, Incomplete};
+pub use expiry::Ttl;
 pub use pool::Pool;
 pub use protocol::{
     AuditRow, AuditVerdict, ClockRow, ClockVerdict, LoadRow, MemberRow, NodeRow, PartRow, RangeRow, Reason,
     ReplicaRole, ReplicaRow, SplitBy, SplitOrder, SplitReport, Status,
 };
+pub use rows::Rows;
 pub use tls::{Tls, TlsError};
+
+/// Has the examples of the README compiled.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -6,8 +6,16 @@ use std::time::Duration;
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// Largest payload of a response: a page of a scan may end with one large value.
 pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// Operations in one batch.
+/// Operations in one batch, and keys with one `{tag}` in a call for several keys.
 pub const BATCH_OPERATIONS_MAX: usize = 4096;
+/// Requests that a call for several keys sends before it waits for their answers.
+pub const WAVE_REQUESTS_MAX: usize = 256;
+/// Bytes of keys and values after which it waits, too.
+pub const WAVE_BYTES_MAX: usize = 4 << 20;
+/// Rows that a scan asks for at a time, unless it is told otherwise.
+pub const PAGE_ROWS: u32 = 1000;
+/// Longest time to live, in milliseconds: a thousand years.
+pub const TTL_MS_MAX: u64 = 1000 * 365 * 24 * 60 * 60 * 1000;
 /// Bytes that wait in the client for the connection; beyond them a call is refused at once.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Calls outstanding on one connection.
@@ -57,7 +65,7 @@ pub const RECEIVE_WINDOW: u32 = 8 << 20;
 /// Bytes of requests that may be on their way from us.
 pub const SEND_WINDOW: u32 = 8 << 20;
 
-const _: () = assert!(REQUEST_BYTES_MAX < QUEUE_BYTES_MAX);
+const _: () = assert!(WAVE_BYTES_MAX + REQUEST_BYTES_MAX < QUEUE_BYTES_MAX);
 const _: () = assert!(OUTSTANDING_MAX < u32::MAX as usize);
 const _: () = assert!(KEEP_ALIVE.as_millis() * 3 <= IDLE_TIMEOUT.as_millis());
 const _: () = assert!(DIAL_STAGGER.as_millis() * 4 < DIAL_TIMEOUT.as_millis());

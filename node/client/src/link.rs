@@ -4,7 +4,7 @@
 
 use crate::dial::{Dialer, Link};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, OUTSTANDING_MAX, QUEUE_BYTES_MAX, WRITE_BYTES_MAX};
-use crate::protocol::Call;
+use crate::protocol::{Call, Mark, Request, Slice, Version};
 use bytes::{Bytes, BytesMut};
 use slab::Slab;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,6 +31,24 @@ struct Queue {
     waiting: Slab<Waiter>,
     stamp: u32,
     up: bool,
+    /// What the connected node speaks.
+    version: Version,
+}
+
+impl Queue {
+    /// Calls are encoded only here, where the version is known: the next connection may lead to an older node.
+    fn append(&mut self, call: &Call<'_>, mark: Option<Mark>, number: u64) {
+        let Some(mark) = mark else {
+            return call.encode_frame_in(self.version, number, &mut self.outgoing);
+        };
+        let write = call.request.encode_in(self.version);
+        let write = Slice(&write);
+        let once = Call {
+            timeout_ms: call.timeout_ms,
+            request: Request::Once { mark, write },
+        };
+        once.encode_frame_in(self.version, number, &mut self.outgoing);
+    }
 }
 
 /// One outstanding call. The stamp tells it from others that used the same slot.
@@ -89,6 +107,7 @@ impl Shared {
             waiting: Slab::new(),
             stamp: 0,
             up: false,
+            version: Version::One,
         };
         let (state, _) = watch::channel(State::Down("not dialed yet".to_string()));
         Shared {
@@ -113,8 +132,12 @@ impl Shared {
         self.state.subscribe()
     }
 
-    /// Appends the call to what is sent next.
-    pub(crate) fn enqueue(self: &Arc<Self>, call: &Call<'_>) -> Result<Outstanding, NotQueued> {
+    /// Appends the call to what is sent next; with a mark, as one that takes effect once.
+    pub(crate) fn enqueue(
+        self: &Arc<Self>,
+        call: &Call<'_>,
+        mark: Option<Mark>,
+    ) -> Result<Outstanding, NotQueued> {
         let (answer, receiver) = oneshot::channel();
         let mut queue = self.lock();
         if !queue.up {
@@ -127,7 +150,7 @@ impl Shared {
         let stamp = queue.stamp;
         let number = number(stamp, queue.waiting.insert(Waiter { stamp, answer }));
         let was_empty = queue.outgoing.is_empty();
-        call.encode_frame(number, &mut queue.outgoing);
+        queue.append(call, mark, number);
         drop(queue);
         if was_empty {
             self.wake.notify_one();
@@ -161,8 +184,10 @@ impl Shared {
         }
     }
 
-    fn up(&self) {
-        self.lock().up = true;
+    fn up(&self, version: Version) {
+        let mut queue = self.lock();
+        (queue.up, queue.version) = (true, version);
+        drop(queue);
         self.state.send_replace(State::Up);
     }
 
@@ -181,7 +206,7 @@ impl Shared {
 /// Keeps the connection up for as long as it runs.
 pub(crate) async fn keep(shared: Arc<Shared>, dialer: Dialer, mut link: Link) {
     loop {
-        shared.up();
+        shared.up(link.version);
         let connection = link.connection.clone();
         let why = tokio::select! {
             why = write(&shared, link.send) => why,

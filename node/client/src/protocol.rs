@@ -1,14 +1,24 @@
-//! The native protocol, version 1: what clients and nodes say to each other. Framing and encoding, no I/O.
+//! The native protocol: what clients and nodes say to each other. `docs/native-protocol.md` has the bytes.
 //!
 //! A client opens one bidirectional stream (ALPN `flotilla/1`). Both sides send frames: length of what
 //! follows in the frame, 8 + payload (u32, big endian), the client's number for the request (u64, big endian), payload.
-//! Answers come in any order; one with an empty payload says that the node dropped the request. A payload is
-//! the version byte and postcard. Within a version variants are only ever appended, and no message gets another field: an older
-//! client takes what is longer than it knows for garbage. What is new to say gets a request and a response of its own.
+//! Answers come in any order; one with an empty payload says that the node dropped the request. A payload is a byte for its
+//! [`Version`], and one of the messages here.
+//!
+//! **How it grows.** Variants and fields are only ever appended, and a new field is marked as [`added`]. A reader skips fields that
+//! it does not know, so what a node must not overlook in a request makes a new request. A variant that a reader does not know is
+//! an error, so a node answers with a new variant only to a new request. A new field in a public struct or variant still breaks
+//! Rust programs that make one or match it whole: that is a matter of this crate's version, not of the protocol's.
 
-use crate::limits::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
-use bytes::{BufMut, Bytes, BytesMut};
-use postcard::ser_flavors::Flavor;
+pub mod added;
+#[cfg(test)]
+mod growth_tests;
+mod payload;
+mod reader;
+mod writer;
+
+pub use payload::{Malformed, Unreadable, Version};
+
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
@@ -16,7 +26,7 @@ use std::fmt;
 
 /// Names the protocol in the TLS handshake.
 pub const ALPN: &[u8] = b"flotilla/1";
-/// First byte of every payload.
+/// First byte of a payload in [`Version::One`].
 pub const VERSION: u8 = 1;
 /// The DNS name in every node's certificate, which a client demands.
 pub const SERVER_NAME: &str = "flotilla-node";
@@ -24,6 +34,8 @@ pub const SERVER_NAME: &str = "flotilla-node";
 pub const HEAD_BYTES: usize = 12;
 /// Bytes of a request's number, which the length of a frame includes.
 pub const NUMBER_BYTES: usize = 8;
+/// What [`Rejection::BadRequest`] begins with when the request is newer than the node.
+pub const UNSUPPORTED: &str = "the node does not know this request and did nothing: upgrade the node";
 
 /// Borrowed bytes, encoded as one block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,7 +163,7 @@ pub enum Request<'a> {
     Once {
         /// What all its repetitions have in common.
         mark: Mark,
-        /// It, encoded: `Put`, `Delete`, `Cas` or `Batch`.
+        /// It, encoded: one that [`Request::is_repeatable`].
         write: Slice<'a>,
     },
     /// Whether the nodes' wall clocks agree. Answers `Clocks`.
@@ -168,6 +180,57 @@ pub enum Request<'a> {
         /// Of the version that the nodes speak.
         question: Slice<'a>,
     },
+    /// `Put` of a value that expires. Answers `Done`.
+    PutWithTtl {
+        /// The key.
+        key: Slice<'a>,
+        /// Its new value.
+        value: Slice<'a>,
+        /// How long it lives; not 0.
+        ttl_ms: u64,
+    },
+    /// `Cas` of a value that expires. Answers `Swapped` or `Mismatch`.
+    CasWithTtl {
+        /// The key.
+        key: Slice<'a>,
+        /// What must hold.
+        expect: Expect<'a>,
+        /// Its new value.
+        value: Slice<'a>,
+        /// How long it lives; not 0.
+        ttl_ms: u64,
+    },
+    /// Sets or removes a key's time to live. Answers `Changed`.
+    Expire {
+        /// The key.
+        key: Slice<'a>,
+        /// From now on; 0 removes the key. None: it does not expire.
+        ttl_ms: Option<u64>,
+    },
+    /// How long a key still lives. Answers `Ttl`.
+    Ttl {
+        /// The key.
+        key: Slice<'a>,
+    },
+    /// Adds to a number in decimal text; a key that does not exist counts as 0. Answers `Integer`: the sum.
+    Increment {
+        /// The key.
+        key: Slice<'a>,
+        /// What to add.
+        by: i64,
+        /// How long the key lives if this makes it; not 0.
+        ttl_ms: Option<u64>,
+    },
+    /// Reads keys at one moment. All must share one `{tag}`. Answers `Values`.
+    GetMany {
+        /// The keys.
+        keys: Vec<Slice<'a>>,
+    },
+    /// Removes keys all at once. All must share one `{tag}`. Answers `Integer`: how many there were.
+    DeleteMany {
+        /// The keys.
+        keys: Vec<Slice<'a>>,
+    },
 }
 
 /// Which write of whom.
@@ -181,28 +244,20 @@ pub struct Mark {
     pub expires: u64,
 }
 
-impl<'a> Request<'a> {
-    /// The request alone, for `Once`.
-    pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        payload(self, &mut out);
-        out.freeze()
-    }
-
-    /// Reads the write in a `Once`. It holds no other `Once`, so that reading does not recurse.
-    pub fn decode_once(write: Slice<'a>) -> Result<Request<'a>, Malformed> {
-        let request: Request<'a> = decode(write.0, REQUEST_BYTES_MAX)?;
-        match request.is_repeatable() {
-            true => Ok(request),
-            false => Err(Malformed::Garbage),
-        }
-    }
-
+impl Request<'_> {
     /// Whether it can be the write in a `Once`.
     pub fn is_repeatable(&self) -> bool {
         matches!(
             self,
-            Request::Put { .. } | Request::Delete { .. } | Request::Cas { .. } | Request::Batch { .. }
+            Request::Put { .. }
+                | Request::Delete { .. }
+                | Request::Cas { .. }
+                | Request::Batch { .. }
+                | Request::PutWithTtl { .. }
+                | Request::CasWithTtl { .. }
+                | Request::Expire { .. }
+                | Request::Increment { .. }
+                | Request::DeleteMany { .. }
         )
     }
 
@@ -213,6 +268,11 @@ impl<'a> Request<'a> {
             | Request::Delete { .. }
             | Request::Cas { .. }
             | Request::Batch { .. }
+            | Request::PutWithTtl { .. }
+            | Request::CasWithTtl { .. }
+            | Request::Expire { .. }
+            | Request::Increment { .. }
+            | Request::DeleteMany { .. }
             | Request::Once { .. }
             | Request::Init
             | Request::Join { .. }
@@ -220,6 +280,8 @@ impl<'a> Request<'a> {
             | Request::RangeSplit(_) => true,
             Request::Ping
             | Request::Get { .. }
+            | Request::GetMany { .. }
+            | Request::Ttl { .. }
             | Request::Scan { .. }
             | Request::Status
             | Request::RangeLs
@@ -311,6 +373,19 @@ pub enum Response<'a> {
     Picture(Vec<u8>),
     /// What each node has answered, as nodes say it.
     Inquired(Vec<u8>),
+    /// Whether `Expire` changed something.
+    Changed(bool),
+    /// How long a key still lives.
+    Ttl {
+        /// Whether there is such a key.
+        exists: bool,
+        /// None: it does not expire.
+        left_ms: Option<u64>,
+    },
+    /// A sum, or a count.
+    Integer(i64),
+    /// For each key that was asked for, in that order, its value; None: there is no such key.
+    Values(Vec<Option<Slice<'a>>>),
 }
 
 /// A value and its version.
@@ -666,116 +741,10 @@ pub struct NodeRow {
     pub labels: Vec<(String, String)>,
 }
 
-/// Bytes that are not this protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Malformed {
-    /// A length beyond the limit for its direction.
-    TooLong(usize),
-    /// A version this side does not speak.
-    Version(u8),
-    /// Anything else.
-    Garbage,
-}
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Malformed::TooLong(length) => write!(f, "a payload of {length} bytes is over the limit"),
-            Malformed::Version(version) => {
-                write!(f, "protocol version {version}, this side speaks {VERSION}")
-            }
-            Malformed::Garbage => write!(f, "not a message of protocol version {VERSION}"),
-        }
-    }
-}
-
-impl std::error::Error for Malformed {}
-
-impl<'a> Call<'a> {
-    /// Reads a request's payload; trailing bytes are an error.
-    pub fn decode(payload: &'a [u8]) -> Result<Call<'a>, Malformed> {
-        decode(payload, REQUEST_BYTES_MAX)
-    }
-
-    /// Appends a whole frame.
-    pub fn encode_frame(&self, number: u64, out: &mut BytesMut) {
-        frame(self, number, out);
-    }
-}
-
-impl<'a> Response<'a> {
-    /// Reads a response's payload; trailing bytes are an error.
-    pub fn decode(payload: &'a [u8]) -> Result<Response<'a>, Malformed> {
-        decode(payload, RESPONSE_BYTES_MAX)
-    }
-
-    /// Appends a whole frame.
-    pub fn encode_frame(&self, number: u64, out: &mut BytesMut) {
-        frame(self, number, out);
-    }
-
-    /// The payload alone.
-    pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(64);
-        payload(self, &mut out);
-        out.freeze()
-    }
-}
-
-fn decode<'a, T: Deserialize<'a>>(payload: &'a [u8], most: usize) -> Result<T, Malformed> {
-    if payload.len() > most {
-        return Err(Malformed::TooLong(payload.len()));
-    }
-    match payload.split_first() {
-        Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
-            Ok((value, [])) => Ok(value),
-            _ => Err(Malformed::Garbage),
-        },
-        Some((&version, _)) => Err(Malformed::Version(version)),
-        None => Err(Malformed::Garbage),
-    }
-}
-
-fn frame<T: Serialize>(value: &T, number: u64, out: &mut BytesMut) {
-    let start = out.len();
-    out.put_u32(0);
-    out.put_u64(number);
-    payload(value, out);
-    let length =
-        u32::try_from(out.len() - start - HEAD_BYTES + NUMBER_BYTES).expect("payloads are far below 4 GiB");
-    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-}
-
-fn payload<T: Serialize>(value: &T, out: &mut BytesMut) {
-    out.put_u8(VERSION);
-    postcard::serialize_with_flavor::<T, Append<'_>, ()>(value, Append(out))
-        .expect("these types always encode");
-}
-
-/// Lets postcard append to a buffer, whole blocks at a time.
-struct Append<'a>(&'a mut BytesMut);
-
-impl Flavor for Append<'_> {
-    type Output = ();
-
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.put_u8(byte);
-        Ok(())
-    }
-
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::BytesMut;
 
     fn requests() -> Vec<Request<'static>> {
         let (key, value) = (Slice(b"k"), Slice(b"\x00\xff"));
@@ -895,25 +864,36 @@ mod tests {
 
     #[test]
     fn messages_survive_a_round_trip() {
+        [Version::One, Version::Two].into_iter().for_each(round_trip);
+    }
+
+    fn round_trip(version: Version) {
         for (number, request) in requests().into_iter().enumerate() {
             let call = Call {
                 timeout_ms: 5000,
                 request,
             };
             let mut out = BytesMut::new();
-            call.encode_frame(number as u64, &mut out);
+            call.encode_frame_in(version, number as u64, &mut out);
             let length = u32::from_be_bytes(out[..4].try_into().expect("four bytes")) as usize;
             assert_eq!(out.len(), HEAD_BYTES - NUMBER_BYTES + length);
             assert_eq!(out[4..12], (number as u64).to_be_bytes());
             assert_eq!(Call::decode(&out[HEAD_BYTES..]), Ok(call));
         }
         for response in responses() {
-            assert_eq!(Response::decode(&response.encode()), Ok(response));
+            assert_eq!(Response::decode(&response.encode_in(version)), Ok(response));
         }
     }
 
     #[test]
-    fn truncated_and_extended_messages_are_refused() {
+    fn truncated_messages_are_refused_in_version_2() {
+        for bytes in responses().iter().map(|one| one.encode_in(Version::Two)) {
+            assert!((0..bytes.len()).all(|end| Response::decode(&bytes[..end]).is_err()));
+        }
+    }
+
+    #[test]
+    fn truncated_and_extended_messages_are_refused_in_version_1() {
         for response in responses() {
             let bytes = response.encode();
             for end in 0..bytes.len() {
@@ -925,14 +905,14 @@ mod tests {
             let longer = [&bytes[..], &[0]].concat();
             assert_eq!(Response::decode(&longer), Err(Malformed::Garbage));
         }
-        assert_eq!(Response::decode(&[2, 0]), Err(Malformed::Version(2)));
+        assert_eq!(Response::decode(&[3, 0]), Err(Malformed::Version(3)));
     }
 
     #[test]
     fn garbage_never_panics() {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-        for _ in 0..20_000 {
-            let mut bytes = vec![VERSION];
+        for version in [1, 2].repeat(20_000) {
+            let mut bytes = vec![version];
             for _ in 0..state % 40 {
                 state ^= state << 13;
                 state ^= state >> 7;
@@ -969,9 +949,9 @@ mod tests {
         assert_eq!(&found.encode()[..], b"\x01\x01\x01\x01v\x03");
     }
 
-    /// One more field in an answer breaks every client that is older.
+    /// There one more field breaks every client that is older: mark it as `added`.
     #[test]
-    fn no_answer_grows() {
+    fn no_answer_grows_in_version_1() {
         let lengths: Vec<usize> = responses().iter().map(|one| one.encode().len()).collect();
         assert_eq!(
             lengths,

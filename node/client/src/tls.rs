@@ -2,8 +2,9 @@
 
 use crate::protocol::ALPN;
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
@@ -14,7 +15,7 @@ pub enum TlsError {
     /// A file cannot be read, or holds no PEM of the kind that is needed.
     #[error("{path}: {why}")]
     File {
-        /// The file.
+        /// The file; `<ca>`, `<cert>` or `<key>` for PEM from memory.
         path: PathBuf,
         /// What is wrong with it.
         why: String,
@@ -39,36 +40,73 @@ impl std::fmt::Debug for Tls {
     }
 }
 
-/// Both forms of an encrypted PEM key say so in plain text.
-fn is_encrypted(key: &Path) -> bool {
-    std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED"))
+/// PEM, and what an error calls it.
+struct Pem<'a> {
+    name: &'a Path,
+    text: Cow<'a, [u8]>,
+}
+
+fn wrong(name: &Path, why: impl ToString) -> TlsError {
+    TlsError::File {
+        path: name.to_path_buf(),
+        why: why.to_string(),
+    }
+}
+
+impl<'a> Pem<'a> {
+    fn of_file(name: &'a Path) -> Result<Pem<'a>, TlsError> {
+        let text = std::fs::read(name)
+            .map_err(|error| wrong(name, pem::Error::Io(error)))?
+            .into();
+        Ok(Pem { name, text })
+    }
+
+    fn in_memory(name: &'a str, text: &'a [u8]) -> Pem<'a> {
+        let (name, text) = (Path::new(name), text.into());
+        Pem { name, text }
+    }
+
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        match CertificateDer::pem_slice_iter(&self.text).collect::<Result<Vec<_>, _>>() {
+            Ok(none) if none.is_empty() => Err(wrong(self.name, pem::Error::NoItemsFound)),
+            found => found.map_err(|error| wrong(self.name, error)),
+        }
+    }
+
+    fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        // Both forms of an encrypted PEM key say so in plain text.
+        let is_encrypted = || String::from_utf8_lossy(&self.text).contains("ENCRYPTED");
+        PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| match is_encrypted() {
+            true => wrong(
+                self.name,
+                "the key is encrypted with a passphrase; `openssl pkey -in OLD -out NEW` writes it without one",
+            ),
+            false => wrong(self.name, error),
+        })
+    }
 }
 
 impl Tls {
     /// Reads PEM files.
     pub fn from_files(ca: &Path, cert: &Path, key: &Path) -> Result<Tls, TlsError> {
-        let wrong = |path: &Path, error: rustls::pki_types::pem::Error| TlsError::File {
-            path: path.to_path_buf(),
-            why: error.to_string(),
-        };
-        let roots = CertificateDer::pem_file_iter(ca)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .map_err(|e| wrong(ca, e))?;
-        if roots.is_empty() {
-            return Err(wrong(ca, rustls::pki_types::pem::Error::NoItemsFound));
-        }
-        let chain = CertificateDer::pem_file_iter(cert)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .map_err(|e| wrong(cert, e))?;
-        let key_der = PrivateKeyDer::from_pem_file(key).map_err(|e| match is_encrypted(key) {
-            true => TlsError::File {
-                path: key.to_path_buf(),
-                why: "the key is encrypted with a passphrase; `openssl pkey -in OLD -out NEW` writes it without one"
-                    .to_owned(),
-            },
-            false => wrong(key, e),
-        })?;
-        Tls::new(roots, chain, key_der)
+        Tls::new(
+            Pem::of_file(ca)?.certificates()?,
+            Pem::of_file(cert)?.certificates()?,
+            Pem::of_file(key)?.key()?,
+        )
+    }
+
+    /// Takes what those files hold, as it comes from a variable or a store of secrets.
+    pub fn from_pem(
+        ca: impl AsRef<[u8]>,
+        cert: impl AsRef<[u8]>,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Tls, TlsError> {
+        Tls::new(
+            Pem::in_memory("<ca>", ca.as_ref()).certificates()?,
+            Pem::in_memory("<cert>", cert.as_ref()).certificates()?,
+            Pem::in_memory("<key>", key.as_ref()).key()?,
+        )
     }
 
     /// Takes certificates as they are.

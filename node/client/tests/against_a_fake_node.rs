@@ -4,9 +4,10 @@
 use bytes::BytesMut;
 use flotilla_client::protocol::{
     ALPN, Call, HEAD_BYTES, Mark, NUMBER_BYTES, Reason, Rejection, Request, Response, RouteRow, Routes, Row,
-    Slice, Versioned,
+    Slice, Version, Versioned,
 };
-use flotilla_client::{Client, ClientOptions, Error, Pool, Tls};
+use flotilla_client::{Client, ClientOptions, Condition, Error, Pool, Tls, blocking};
+use futures_util::{StreamExt, TryStreamExt};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::BTreeMap;
@@ -81,6 +82,10 @@ struct FakeNode {
     ahead: Arc<AtomicU64>,
     /// Of the writes that came to take effect once.
     marks: Arc<Mutex<Vec<Mark>>>,
+    /// From this connection on, counted from 1, it is a node of c145072.
+    old_from: Option<usize>,
+    /// Of all requests, as they came.
+    payloads: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
 impl FakeNode {
@@ -115,13 +120,37 @@ impl FakeNode {
                 return;
             }
             let call = Call::decode(&payload).expect("the client speaks the protocol");
-            let Some(out) = self.answer(number, &call, &connection) else {
+            self.payloads.lock().expect("not poisoned").push(payload.clone());
+            let out = self.refuse_as_old(number, &payload, &call.request);
+            let Some(out) = out.or_else(|| self.answer(number, &call, &connection)) else {
                 continue;
             };
             if send.write_all(&out).await.is_err() {
                 return;
             }
         }
+    }
+
+    fn is_old(&self) -> bool {
+        self.old_from
+            .is_some_and(|from| self.connections.load(Ordering::SeqCst) >= from)
+    }
+
+    /// What a node of c145072 says to what it does not know; None: it knows it, or this is no such node.
+    fn refuse_as_old(&self, number: u64, payload: &[u8], request: &Request<'_>) -> Option<BytesMut> {
+        let inner = match request {
+            Request::Once { write, .. } => write.0.to_vec(),
+            request => request.encode().to_vec(),
+        };
+        let why = match (payload[0], inner[0], inner[1]) {
+            _ if !self.is_old() => return None,
+            (1, 1, ..=19) => return None,
+            (1, 1, _) => "not a message of protocol version 1",
+            _ => "protocol version 2, this side speaks 1",
+        };
+        let mut out = BytesMut::new();
+        Response::Rejected(Rejection::BadRequest(why.to_owned())).encode_frame(number, &mut out);
+        Some(out)
     }
 
     /// None: no answer at all.
@@ -148,9 +177,18 @@ impl FakeNode {
                 out.extend_from_slice(&[99]);
                 return Some(out);
             }
+            Some(b"newer") => {
+                out.extend_from_slice(&[0, 0, 0, 11]);
+                out.extend_from_slice(&number.to_be_bytes());
+                out.extend_from_slice(&[2, 99, 0]);
+                return Some(out);
+            }
             _ => {}
         }
-        self.obey(&call.request, |response| response.encode_frame(number, &mut out));
+        let version = if self.is_old() { Version::One } else { Version::Two };
+        self.obey(&call.request, |response| {
+            response.encode_frame_in(version, number, &mut out)
+        });
         Some(out)
     }
 
@@ -205,6 +243,11 @@ impl FakeNode {
                 Response::Done
             }
             Request::Delete { key } => Response::Deleted(data.remove(key.0).is_some()),
+            Request::Batch { .. } => Response::Done,
+            Request::Scan {
+                start: Slice(b"no page"),
+                ..
+            } => Response::Rejected(Rejection::Refused(Reason::NoLeader)),
             Request::Scan { start, limit, .. } => {
                 let row = |(key, value)| Row {
                     key: Slice(key),
@@ -223,10 +266,11 @@ impl FakeNode {
     }
 }
 
-/// The key of a get or a put, which may tell the node to misbehave.
+/// What may tell the node to misbehave: mostly the key.
 fn told_by<'a>(request: &Request<'a>) -> Option<&'a [u8]> {
     match request {
-        Request::Get { key } | Request::Put { key, .. } => Some(key.0),
+        Request::Get { key } | Request::Put { key, .. } | Request::Increment { key, .. } => Some(key.0),
+        Request::DeleteMany { .. } => Some(b"silence"),
         _ => None,
     }
 }
@@ -466,4 +510,144 @@ async fn a_pool_asks_the_leader_and_follows_it() {
         .await
         .expect("the node that is left serves it");
     assert!(holds(&nodes[0], b"zzz"));
+}
+
+impl FakeNode {
+    fn old_from(connection: usize) -> FakeNode {
+        FakeNode {
+            old_from: Some(connection),
+            ..FakeNode::default()
+        }
+    }
+
+    /// The first byte of each request since this was asked last.
+    fn versions(&self) -> Vec<u8> {
+        let mut payloads = self.payloads.lock().expect("not poisoned");
+        payloads.drain(..).map(|payload| payload[0]).collect()
+    }
+}
+
+#[tokio::test]
+async fn each_connection_speaks_what_its_node_does() {
+    let node = FakeNode::old_from(2);
+    let (client, _node) = connected_as(&node, true).await;
+    assert_eq!(client.put(b"drop once", b"v").await, Ok(()));
+    assert_eq!(node.versions(), [2, 2, 2, 2, 1], "ping, clock, put; ping, put");
+}
+
+#[tokio::test]
+async fn an_old_node_serves_old_calls_and_newer_ones_say_to_upgrade_it() {
+    for exactly_once in [false, true] {
+        let (client, _node) = connected_as(&FakeNode::old_from(1), exactly_once).await;
+        assert_eq!(client.put(b"k", b"1").await, Ok(()));
+        let error = client.increment(b"k", 1).await.unwrap_err();
+        assert!(
+            error.is_unsupported() && error.to_string().ends_with("upgrade the node"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_old_node_that_refuses_a_repetition_does_not_tell_that_nothing_was_done() {
+    let (client, _node) = connected_as(&FakeNode::old_from(2), true).await;
+    let client = client.with_timeout(Duration::from_secs(2));
+    assert_eq!(client.increment(b"drop once", 1).await, Err(Error::Unknown));
+}
+
+#[tokio::test]
+async fn an_answer_of_a_next_version_says_to_upgrade_the_client() {
+    let (client, _node) = connected(&FakeNode::default()).await;
+    let why = client.get(b"newer").await.unwrap_err().to_string();
+    assert!(
+        why.contains("Response number 99") && why.ends_with("upgrade flotilla-client"),
+        "{why}"
+    );
+    assert_eq!(client.put(b"newer", b"v").await, Err(Error::Unknown));
+}
+
+#[tokio::test]
+async fn a_scan_reads_no_page_before_it_is_wanted_and_ends_at_an_error() {
+    let node = FakeNode::default();
+    let (client, _node) = connected(&node).await;
+    for key in ["a", "b", "c", "d", "no page"] {
+        client.put(key.as_bytes(), b"v").await.unwrap();
+    }
+    node.versions();
+    let rows = client.scan_prefix(b"").page_rows(2).map_ok(|(key, _)| key);
+    // It goes to another task, as callers will have it.
+    let mut rows = tokio::spawn(async { rows }).await.unwrap();
+    for (key, pages) in [("a", 1), ("b", 0), ("c", 1), ("d", 0)] {
+        assert_eq!(rows.next().await, Some(Ok(key.into())));
+        assert_eq!(node.versions().len(), pages, "{key}");
+    }
+    assert_eq!(
+        rows.collect::<Vec<_>>().await,
+        [Err(Error::Refused(Reason::NoLeader))]
+    );
+}
+
+#[tokio::test]
+async fn a_call_for_several_keys_has_one_deadline_and_tells_what_was_never_sent() {
+    let (client, _node) = connected(&FakeNode::default()).await;
+    let keys: Vec<String> = (0..300).map(|number| format!("{{{number:03}}}")).collect();
+    let client = client.with_timeout(Duration::from_millis(300));
+    let failed = tokio::spawn(async move { client.delete_many(&keys).await })
+        .await
+        .unwrap()
+        .unwrap_err()
+        .failed;
+    assert_eq!(failed[255..257], [(255, Error::Unknown), (256, Error::TimedOut)]);
+    assert_eq!(failed.len(), 300);
+}
+
+#[tokio::test]
+async fn more_is_written_at_once_than_the_queue_holds() {
+    let (client, _node) = connected(&FakeNode::default()).await;
+    let client = client.with_timeout(Duration::from_secs(120));
+    let written = tokio::spawn(async move {
+        let value = vec![0; 1 << 20];
+        let pairs: Vec<_> = (0..66).map(|key| ([key], &value)).collect();
+        client.put_many(&pairs).await
+    });
+    assert_eq!(written.await.unwrap(), Ok(()));
+}
+
+#[tokio::test]
+async fn what_no_frame_holds_is_not_sent() {
+    let (client, _node) = connected(&FakeNode::default()).await;
+    let large = vec![0; 16 << 20];
+    let swapped = client.cas(b"k", Condition::Value(&large), None).await;
+    assert!(matches!(swapped, Err(Error::ValueTooLarge(_))), "{swapped:?}");
+    assert!(matches!(
+        client.scan(&large, None, 1, true).await,
+        Err(Error::ValueTooLarge(_))
+    ));
+}
+
+#[test]
+fn a_blocking_client_keeps_its_connection_between_calls() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (node, authority) = (FakeNode::default(), Authority::new());
+    let (at, _endpoint) = runtime.block_on(async { node.start(&authority) });
+    let client = blocking::Client::connect(ClientOptions::new([at.to_string()], authority.tls())).unwrap();
+    std::thread::sleep(flotilla_client::limits::IDLE_TIMEOUT * 2); // pace: longer than a connection may be silent
+    assert_eq!(client.put(b"k", b"v"), Ok(()));
+    assert_eq!(node.connections.load(Ordering::SeqCst), 1);
+    let rows = client.scan_prefix(b"k");
+    drop(client);
+    assert_eq!(rows.collect::<Vec<_>>(), [Ok(("k".into(), "v".into()))]);
+}
+
+#[test]
+fn pem_from_memory_says_which_piece_is_wrong() {
+    let made = rcgen::generate_simple_self_signed(["client-test".to_owned()]).unwrap();
+    let (cert, key) = (&made.cert.pem()[..], &made.signing_key.serialize_pem()[..]);
+    assert!(Tls::from_pem(cert, cert, key).is_ok());
+    let why = |ca, cert, key| Tls::from_pem(ca, cert, key).unwrap_err().to_string();
+    assert!(why(key, cert, key).starts_with("<ca>: "));
+    assert!(why(cert, "", key).starts_with("<cert>: "));
+    assert!(why(cert, cert, cert).starts_with("<key>: "));
+    let encrypted = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
+    assert!(why(cert, cert, &encrypted).contains("passphrase"));
 }

@@ -1,19 +1,26 @@
 //! The native protocol's server side: decodes a request, hands it to the service with a ticket, and answers when the
 //! outcome is known, on whatever thread brings it. No task per request, no state per connection. Routing, retries and
-//! deadlines are the service's; framing and TLS are transport-quic's.
+//! deadlines are the service's; framing and TLS are transport-quic's. Each answer is in the version of its request, so a client
+//! that cannot skip fields is never sent one that it does not know.
 
-use crate::kv::{self, Answer, Command, Failure, Lifetime, Query};
+mod answers;
+mod commands;
+
+pub(crate) use answers::refused;
+
+use crate::kv;
 use crate::meta;
 use crate::options::RequestLimits;
 use crate::service::{self, Caller, Kind, Service, Source, Target};
 use crate::top::Top;
 use bytes::Bytes;
-use flotilla_client::limits::BATCH_OPERATIONS_MAX;
+use commands::{Asked, Body};
+use flotilla_client::limits::{BATCH_OPERATIONS_MAX, TTL_MS_MAX};
 use flotilla_client::protocol::{
-    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, Reason, Rejection, Request,
-    Response, Routes, Row, Slice, SplitOrder, Status, Versioned,
+    AuditRow, Call, ClockRow, LoadRow, NodeRow, Operation, Rejection, Request, Response, Routes, Slice,
+    SplitOrder, Status, UNSUPPORTED, Unreadable, Version,
 };
-use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Ticket};
+use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Ticket};
 use slab::Slab;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -80,31 +87,7 @@ struct Inner<R> {
 struct Waiting<R> {
     reply: R,
     asked: Asked,
-}
-
-/// What was asked, as far as the answer needs it.
-enum Asked {
-    Get,
-    Put,
-    Delete,
-    Cas,
-    Batch,
-    Scan,
-    Meta,
-}
-
-impl Asked {
-    fn name(&self) -> &'static str {
-        match self {
-            Asked::Get => "get",
-            Asked::Put => "put",
-            Asked::Delete => "delete",
-            Asked::Cas => "cas",
-            Asked::Batch => "batch",
-            Asked::Scan => "scan",
-            Asked::Meta => "meta",
-        }
-    }
+    version: Version,
 }
 
 /// A request for the service, or what becomes of it without the service.
@@ -158,6 +141,7 @@ impl<R: Reply> Native<R> {
 
     /// Takes one request of a client; `caller`: a node, by its certificate. Never blocks.
     pub fn call(&self, caller: Option<NodeId>, client: Option<Arc<dyn Caller>>, payload: &Bytes, reply: R) {
+        let version = Version::of(payload);
         match self.0.prepare(payload) {
             Ok((request, asked)) => {
                 if let (Target::Key(key), Some(client), Some(_)) =
@@ -166,18 +150,22 @@ impl<R: Reply> Native<R> {
                     self.0.top.note(key, request.kind == Kind::Write, client.clone());
                 }
                 let (command, sink) = (asked.name(), self.0.clone());
-                let number = self.0.lock().insert(Waiting { reply, asked }) as u64;
+                let number = self.0.lock().insert(Waiting {
+                    reply,
+                    asked,
+                    version,
+                }) as u64;
                 self.0
                     .service
                     .submit_for(Source { command, client }, request, Ticket { sink, number });
             }
-            Err(aside) => self.answer_aside(caller, aside, reply),
+            Err(aside) => self.answer_aside(caller, aside, version, reply),
         }
     }
 
-    fn answer_aside(&self, caller: Option<NodeId>, aside: Aside, reply: R) {
+    fn answer_aside(&self, caller: Option<NodeId>, aside: Aside, version: Version, reply: R) {
         let admin = &self.0.admin;
-        let done: Done = Box::new(move |response| reply.send(response.encode()));
+        let done: Done = Box::new(move |response| reply.send(response.encode_in(version)));
         match aside {
             Aside::Answer(response) => done(*response),
             Aside::Ranges => admin.ranges(done),
@@ -225,7 +213,9 @@ impl<R: Reply> AnswerSink for Inner<R> {
     fn answer(&self, number: u64, outcome: Outcome) {
         let waiting = self.lock().try_remove(number as usize);
         let waiting = waiting.expect("a ticket is answered once");
-        waiting.reply.send(encode(&waiting.asked, outcome));
+        waiting
+            .reply
+            .send(answers::encode(&waiting.asked, outcome, waiting.version));
     }
 }
 
@@ -237,7 +227,7 @@ impl<R> Inner<R> {
     }
 
     fn prepare(&self, payload: &Bytes) -> Prepared {
-        let call = Call::decode(payload).map_err(|malformed| bad_request(malformed.to_string()))?;
+        let call = Call::read(payload).map_err(unreadable)?;
         self.check(&call.request)?;
         let (target, kind, body, asked) = match &call.request {
             Request::Ping => return at_once(Response::Done),
@@ -259,36 +249,12 @@ impl<R> Inner<R> {
             Request::Inquire { question } => return Err(Aside::Inquire(payload.slice_ref(question.0))),
             Request::Meta { query } => to_meta(Kind::Read, payload.slice_ref(query.0)),
             Request::MetaOrder { command } => to_meta(Kind::Write, payload.slice_ref(command.0)),
-            Request::Get { key } => {
-                let target = Target::Key(payload.slice_ref(key.0));
-                let body = Query::Get { key: to_kv(*key) }.encode();
-                (target, Kind::Read, body, Asked::Get)
-            }
-            Request::Scan {
-                start,
-                end,
-                limit,
-                values,
-            } => {
-                let scan = kv::Scan {
-                    start: to_kv(*start),
-                    end: end.map(to_kv),
-                    pattern: None,
-                    examine: *limit,
-                    values: *values,
+            data => {
+                let Some((key, body, asked)) = self.body(data)? else {
+                    return at_once(of_no_keys(data));
                 };
-                (
-                    Target::Key(payload.slice_ref(start.0)),
-                    Kind::Read,
-                    Query::Scan(scan).encode(),
-                    Asked::Scan,
-                )
-            }
-            write => {
-                let Some((key, command, asked)) = self.command(write)? else {
-                    return at_once(Response::Done);
-                };
-                (Target::Key(payload.slice_ref(key.0)), Kind::Write, command, asked)
+                let kind = if data.is_write() { Kind::Write } else { Kind::Read };
+                (Target::Key(payload.slice_ref(key.0)), kind, body, asked)
             }
         };
         let timeout = timeout_of(&call);
@@ -303,26 +269,38 @@ impl<R> Inner<R> {
         ))
     }
 
-    /// A write's key to route by, and its encoded command; None: there is nothing to write.
-    fn command<'a>(
-        &self,
-        write: &Request<'a>,
-    ) -> Result<Option<(Slice<'a>, Bytes, Asked)>, Box<Response<'static>>> {
-        let Request::Once { mark, write } = write else {
-            return Ok(command(write).map(|(key, command, asked)| (key, command.encode(), asked)));
+    /// A request's key to route by, and its encoded command or query; None: it names no key.
+    fn body<'a>(&self, request: &Request<'a>) -> Result<Option<Body<'a>>, Box<Response<'static>>> {
+        let Request::Once { mark, write } = request else {
+            return Ok(commands::body(request));
         };
-        let write = Request::decode_once(*write).map_err(|malformed| bad_request(malformed.to_string()))?;
+        let write = Request::read_once(*write).map_err(unreadable)?;
         self.check(&write)?;
-        Ok(command(&write).map(|(key, command, asked)| (key, once(*mark, &command), asked)))
+        Ok(commands::body(&write).map(|(key, command, asked)| (key, commands::once(*mark, &command), asked)))
     }
 
     /// Refuses what is too large or does not belong together.
     fn check(&self, request: &Request<'_>) -> Result<(), Box<Response<'static>>> {
         match request {
-            Request::Get { key } | Request::Delete { key } => self.check_sizes(*key, None),
+            Request::Get { key } | Request::Delete { key } | Request::Ttl { key } => self.check_sizes(*key, None),
             Request::Put { key, value } => self.check_sizes(*key, Some(*value)),
             Request::Cas { key, value, .. } => self.check_sizes(*key, *value),
-            Request::Batch { operations } => self.check_batch(operations),
+            Request::PutWithTtl { key, value, ttl_ms } | Request::CasWithTtl { key, value, ttl_ms, .. } => {
+                self.check_sizes(*key, Some(*value))?;
+                check_ttl(Some(*ttl_ms), 1)
+            }
+            Request::Increment { key, ttl_ms, .. } => {
+                self.check_sizes(*key, None)?;
+                check_ttl(*ttl_ms, 1)
+            }
+            Request::Expire { key, ttl_ms } => {
+                self.check_sizes(*key, None)?;
+                check_ttl(*ttl_ms, 0)
+            }
+            Request::Batch { operations } => self.check_together(operations.iter().map(parts_of)),
+            Request::GetMany { keys } | Request::DeleteMany { keys } => {
+                self.check_together(keys.iter().map(|key| (*key, None)))
+            }
             Request::Scan {
                 start, end, limit, ..
             } => {
@@ -387,23 +365,60 @@ impl<R> Inner<R> {
         }
     }
 
-    fn check_batch(&self, operations: &[Operation<'_>]) -> Result<(), Box<Response<'static>>> {
-        if operations.len() > BATCH_OPERATIONS_MAX {
+    /// The keys of one request, with their values: they must be in one range, wherever ranges end.
+    fn check_together<'a>(
+        &self,
+        pairs: impl ExactSizeIterator<Item = (Slice<'a>, Option<Slice<'a>>)>,
+    ) -> Result<(), Box<Response<'static>>> {
+        if pairs.len() > BATCH_OPERATIONS_MAX {
             return Err(bad_request(format!(
-                "more than {BATCH_OPERATIONS_MAX} operations in a batch"
+                "more than {BATCH_OPERATIONS_MAX} keys in one request"
             )));
         }
-        for one in operations {
-            match *one {
-                Operation::Put(key, value) => self.check_sizes(key, Some(value))?,
-                Operation::Delete(key) => self.check_sizes(key, None)?,
-            }
-            if !kv::tag::together(key_of(&operations[0]).0, key_of(one).0) {
+        let mut first = None;
+        for (key, value) in pairs {
+            self.check_sizes(key, value)?;
+            if !kv::tag::together(first.get_or_insert(key).0, key.0) {
                 return Err(reject(Rejection::CrossRange));
             }
         }
         Ok(())
     }
+}
+
+fn check_ttl(ttl_ms: Option<u64>, least: u64) -> Result<(), Box<Response<'static>>> {
+    match ttl_ms {
+        Some(ttl_ms) if !(least..=TTL_MS_MAX).contains(&ttl_ms) => Err(bad_request(format!(
+            "a time to live is from {least} ms to 1,000 years, not {ttl_ms} ms"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn parts_of<'a>(operation: &Operation<'a>) -> (Slice<'a>, Option<Slice<'a>>) {
+    match *operation {
+        Operation::Put(key, value) => (key, Some(value)),
+        Operation::Delete(key) => (key, None),
+    }
+}
+
+/// The answer to a request for several keys that names none.
+fn of_no_keys(request: &Request<'_>) -> Response<'static> {
+    match request {
+        Request::GetMany { .. } => Response::Values(Vec::new()),
+        Request::DeleteMany { .. } => Response::Integer(0),
+        Request::Once { write, .. } => {
+            Request::read_once(*write).map_or(Response::Done, |write| of_no_keys(&write))
+        }
+        _ => Response::Done,
+    }
+}
+
+fn unreadable(why: Unreadable) -> Box<Response<'static>> {
+    bad_request(match why {
+        Unreadable::Newer { .. } => format!("{UNSUPPORTED} ({why})"),
+        _ => why.to_string(),
+    })
 }
 
 fn timeout_of(call: &Call<'_>) -> Duration {
@@ -421,168 +436,6 @@ fn bad_request(why: String) -> Box<Response<'static>> {
 /// What is for the meta group goes there as it is.
 fn to_meta(kind: Kind, payload: Bytes) -> (Target, Kind, Bytes, Asked) {
     (Target::Group(GroupId::META), kind, payload, Asked::Meta)
-}
-
-fn to_kv(slice: Slice<'_>) -> kv::Slice<'_> {
-    kv::Slice(slice.0)
-}
-
-fn key_of<'a>(operation: &Operation<'a>) -> Slice<'a> {
-    match *operation {
-        Operation::Put(key, _) | Operation::Delete(key) => key,
-    }
-}
-
-fn operation<'a>(operation: &Operation<'a>) -> kv::Operation<'a> {
-    match *operation {
-        Operation::Put(key, value) => kv::Operation::Put(to_kv(key), to_kv(value)),
-        Operation::Delete(key) => kv::Operation::Delete(to_kv(key)),
-    }
-}
-
-/// A write's key to route by, and its command; None: there is nothing to write.
-fn command<'a>(request: &Request<'a>) -> Option<(Slice<'a>, Command<'a>, Asked)> {
-    Some(match request {
-        Request::Put { key, value } => (
-            *key,
-            Command::Put {
-                key: to_kv(*key),
-                value: to_kv(*value),
-            },
-            Asked::Put,
-        ),
-        Request::Delete { key } => (
-            *key,
-            Command::Delete {
-                keys: vec![to_kv(*key)],
-            },
-            Asked::Delete,
-        ),
-        Request::Cas { key, expect, value } => (*key, compare_and_set(*key, *expect, *value), Asked::Cas),
-        Request::Batch { operations } => {
-            let key = key_of(operations.first()?);
-            let operations = operations.iter().map(operation).collect();
-            (key, Command::Batch { operations }, Asked::Batch)
-        }
-        Request::Ping
-        | Request::Status
-        | Request::RangeLs
-        | Request::NodeLs
-        | Request::Routes { .. }
-        | Request::ReplicaShow { .. }
-        | Request::RangeLoads
-        | Request::Audits
-        | Request::Clock
-        | Request::Clocks
-        | Request::Picture
-        | Request::Inquire { .. }
-        | Request::Once { .. }
-        | Request::Meta { .. }
-        | Request::MetaOrder { .. }
-        | Request::Init
-        | Request::Join { .. }
-        | Request::Get { .. }
-        | Request::Scan { .. }
-        | Request::RangeSplit(_) => return None,
-    })
-}
-
-fn once(mark: Mark, command: &Command<'_>) -> Bytes {
-    let Mark {
-        client,
-        number,
-        expires,
-    } = mark;
-    let mark = kv::Mark {
-        client,
-        number,
-        expires,
-    };
-    let command = command.encode();
-    Command::Once {
-        mark,
-        command: kv::Slice(&command),
-    }
-    .encode()
-}
-
-fn compare_and_set<'a>(key: Slice<'a>, expect: Expect<'a>, value: Option<Slice<'a>>) -> Command<'a> {
-    let expect = match expect {
-        Expect::Absent => kv::Expect::Absent,
-        Expect::Present => kv::Expect::Present,
-        Expect::Version(version) => kv::Expect::Version(version),
-        Expect::Value(value) => kv::Expect::Value(to_kv(value)),
-    };
-    Command::CompareAndSet {
-        key: to_kv(key),
-        expect,
-        value: value.map(to_kv),
-        lifetime: Lifetime::Forever,
-    }
-}
-
-/// The response to a request that had this outcome.
-fn encode(asked: &Asked, outcome: Outcome) -> Bytes {
-    let rejection = match outcome {
-        Outcome::Answered(bytes) if matches!(asked, Asked::Meta) => {
-            return Response::Meta(Slice(&bytes)).encode();
-        }
-        Outcome::Answered(bytes) => match Answer::decode(bytes) {
-            Some(answer) => return answered(asked, &answer),
-            // The entry was applied by a version that answers otherwise.
-            None => Rejection::Unknown,
-        },
-        Outcome::Refused(refusal) => refused(refusal),
-        Outcome::Unknown => Rejection::Unknown,
-    };
-    Response::Rejected(rejection).encode()
-}
-
-/// What a client is told of a refusal.
-pub(crate) fn refused(refusal: Refusal) -> Rejection {
-    Rejection::Refused(match refusal {
-        Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_) => {
-            Reason::NoLeader
-        }
-        Refusal::Overloaded => Reason::Overloaded,
-        Refusal::NoSpace => Reason::NoSpace,
-        Refusal::Stopping => Reason::Stopping,
-        Refusal::TooLarge => return Rejection::BadRequest("too large for one log entry".to_string()),
-    })
-}
-
-fn answered(asked: &Asked, answer: &Answer) -> Bytes {
-    let response = match (asked, answer) {
-        (Asked::Get, Answer::Nil) => Response::Value(None),
-        (Asked::Get, Answer::Record(record)) => Response::Value(Some(Versioned {
-            value: Slice(&record.value),
-            version: record.version,
-        })),
-        (Asked::Put | Asked::Batch, Answer::Done) => Response::Done,
-        (Asked::Delete, Answer::Integer(count)) => Response::Deleted(*count > 0),
-        (Asked::Cas, Answer::Integer(version)) => Response::Swapped(version.cast_unsigned()),
-        (Asked::Cas, Answer::Mismatch { version }) => Response::Mismatch(*version),
-        (Asked::Scan, Answer::Page(page)) => page_of(page),
-        (_, Answer::Failed(Failure::WrongRange)) => Response::Rejected(Rejection::Refused(Reason::Moved)),
-        (_, Answer::Failed(Failure::Expired)) => Response::Rejected(Rejection::Refused(Reason::TimedOut)),
-        (_, Answer::Failed(failure)) => Response::Rejected(Rejection::BadRequest(failure.to_string())),
-        (_, other) => {
-            tracing::error!(?other, "the state machine answered another question");
-            Response::Rejected(Rejection::Unknown)
-        }
-    };
-    response.encode()
-}
-
-fn page_of(page: &kv::answer::Page) -> Response<'_> {
-    let rows = page.rows.iter().map(|(key, value)| Row {
-        key: Slice(key),
-        value: value.as_deref().map(Slice),
-    });
-    Response::Page {
-        rows: rows.collect(),
-        next: page.next.as_deref().map(Slice),
-    }
 }
 
 #[cfg(test)]

@@ -18,6 +18,8 @@ mod incidents;
 mod kill_nine;
 mod limits;
 mod links_through_a_proxy;
+mod native_client;
+mod native_protocol;
 mod page;
 mod placement;
 mod readme;

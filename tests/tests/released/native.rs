@@ -49,7 +49,7 @@ fn complaint(source: &str, line: &str) -> Option<String> {
 
 #[test]
 fn older_programs_understand_the_native_protocol() {
-    let protocol = source("node/client/src/protocol.rs");
+    let protocol = source("node/client/src/protocol.rs") + &source("node/client/src/protocol/payload.rs");
     let mut missing: Vec<String> = section("Native protocol")
         .filter_map(|line| complaint(&protocol, line))
         .collect();

@@ -1,10 +1,11 @@
 //! The gateway over a service of two in-memory ranges, split at `m`.
 
 use super::*;
+use crate::kv::{Answer, Failure};
 use crate::service::RangeRoute;
-use flotilla_client::protocol::Operation;
 use flotilla_client::protocol::{AuditVerdict, RangeRow, ReplicaRow, SplitReport};
-use multiraft::{GroupId, Queried, Stamp};
+use flotilla_client::protocol::{Expect, Mark, Row};
+use multiraft::{GroupId, Queried, Refusal, Stamp};
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 
@@ -203,13 +204,18 @@ impl Gateway {
 
     /// Asks and shows the response as text.
     fn ask(&self, request: Request<'_>) -> String {
+        self.ask_in(Version::Two, request)
+    }
+
+    fn ask_in(&self, version: Version, request: Request<'_>) -> String {
         let mut frame = bytes::BytesMut::new();
         Call {
             timeout_ms: 1000,
             request,
         }
-        .encode_frame(1, &mut frame);
+        .encode_frame_in(version, 1, &mut frame);
         let payload = self.raw(&frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..));
+        assert_eq!(Version::of(&payload), version);
         format!(
             "{:?}",
             Response::decode(&payload).expect("the gateway speaks the protocol")
@@ -486,4 +492,115 @@ fn the_node_tells_about_the_cluster() {
             .starts_with("Audits([AuditRow { range: 2")
     );
     assert_eq!(gateway.ask(Request::Clocks), "Clocks([])");
+}
+
+#[test]
+fn each_answer_is_in_the_version_of_its_request() {
+    let gateway = Gateway::new();
+    for request in [Request::Ping, Request::RangeLs, get(b"k"), get(b"too long a key")] {
+        assert_eq!(
+            gateway.ask_in(Version::One, request.clone()),
+            gateway.ask_in(Version::Two, request)
+        );
+    }
+    let refusal = gateway.raw(&Bytes::from_static(&[3, 0]));
+    assert_eq!(Version::of(&refusal), Version::Two, "the nearest one");
+}
+
+#[test]
+fn a_request_of_a_next_version_is_refused_with_what_to_do() {
+    let gateway = Gateway::new();
+    let why = format!("{UNSUPPORTED} (unknown Request number 99)");
+    let refusal = Response::Rejected(Rejection::BadRequest(why));
+    assert_eq!(
+        gateway.raw(&Bytes::from_static(&[2, 3, 9, 99, 0])),
+        refusal.encode_in(Version::Two)
+    );
+    assert_eq!(gateway.ask(once(1, &[2, 99, 0])), shown(&refusal));
+}
+
+fn once(number: u64, write: &[u8]) -> Request<'_> {
+    let mark = Mark {
+        client: 1,
+        number,
+        expires: 100,
+    };
+    Request::Once {
+        mark,
+        write: Slice(write),
+    }
+}
+
+#[test]
+fn a_counter_keeps_the_time_that_it_was_made_with_and_counts_a_repetition_once() {
+    let (gateway, key) = (Gateway::new(), Slice(b"k"));
+    let add = |by, ttl_ms| Request::Increment { key, by, ttl_ms }.encode_in(Version::Two);
+    assert_eq!(gateway.ask(once(1, &add(5, Some(70)))), "Integer(5)");
+    assert_eq!(gateway.ask(once(1, &add(5, Some(70)))), "Integer(5)");
+    assert_eq!(gateway.ask(once(2, &add(-7, Some(900)))), "Integer(-2)");
+    assert_eq!(gateway.ask(once(3, &add(1, None))), "Integer(-1)");
+    assert_eq!(
+        gateway.ask(Request::Ttl { key }),
+        "Ttl { exists: true, left_ms: Some(70) }"
+    );
+    gateway.put("k", "text");
+    assert!(gateway.ask(once(4, &add(1, Some(70)))).contains("not an integer"));
+    assert_eq!(
+        gateway.ask(Request::Ttl { key }),
+        "Ttl { exists: true, left_ms: None }"
+    );
+}
+
+#[test]
+fn newer_requests_are_checked_before_the_service() {
+    let (gateway, key, value) = (Gateway::new(), Slice(b"k"), Slice(b"v"));
+    for ttl_ms in [0, TTL_MS_MAX + 1, u64::MAX] {
+        let add = Request::Increment {
+            key,
+            by: 1,
+            ttl_ms: Some(ttl_ms),
+        };
+        for request in [
+            Request::PutWithTtl { key, value, ttl_ms },
+            once(1, &add.encode()),
+            add.clone(),
+        ] {
+            assert!(gateway.ask(request).contains("a time to live is from 1 ms"));
+        }
+    }
+    assert!(
+        gateway
+            .ask(Request::Expire {
+                key,
+                ttl_ms: Some(u64::MAX)
+            })
+            .contains("from 0 ms")
+    );
+    let keys = vec![key, value];
+    assert_eq!(
+        gateway.ask(Request::GetMany { keys: keys.clone() }),
+        "Rejected(CrossRange)"
+    );
+    assert_eq!(gateway.ask(Request::DeleteMany { keys }), "Rejected(CrossRange)");
+    let keys = vec![key; BATCH_OPERATIONS_MAX + 1];
+    assert!(gateway.ask(Request::GetMany { keys }).contains("more than 4096"));
+    assert_eq!(gateway.ask(Request::GetMany { keys: vec![] }), "Values([])");
+    assert_eq!(
+        gateway.ask(once(1, &Request::DeleteMany { keys: vec![] }.encode())),
+        "Integer(0)"
+    );
+    assert!(gateway.service.states.lock().expect("sound").is_empty());
+}
+
+#[test]
+fn more_values_than_a_client_takes_are_not_sent() {
+    let gateway = Gateway::new();
+    let values = Answer::Values(vec![Some(vec![0; 9 << 20].into()); 2]);
+    *gateway.service.outcome.lock().expect("sound") = Some(Outcome::Answered(values.encode()));
+    let keys = vec![Slice(b"k"); 2];
+    assert!(
+        gateway
+            .ask(Request::GetMany { keys })
+            .contains("ask for fewer keys")
+    );
 }

@@ -1,0 +1,68 @@
+//! A lock, a rate limit, a shopping cart and a scan. Start `flotilla dev`, and in the same directory:
+//! `cargo run -p flotilla-client --example tour`. For another cluster, name a node and the folder of the certificates.
+
+use flotilla_client::{Client, ClientOptions, Condition, Error, Swapped, Tls};
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let mut arguments = std::env::args().skip(1);
+    let endpoint = arguments.next().unwrap_or("127.0.0.1:7400".to_owned());
+    let folder = PathBuf::from(arguments.next().unwrap_or("flotilla-dev".to_owned()));
+    let file = |name| folder.join(name);
+    let tls = Tls::from_files(&file("ca.crt"), &file("client.crt"), &file("client.key"))?;
+    let mut options = ClientOptions::new([endpoint], tls);
+    // Or a lost answer would leave open whether we hold the lock, and whether a request was counted.
+    options.exactly_once = true;
+    let client = Client::connect(options).await?;
+
+    lock(&client).await?;
+    rate_limit(&client).await?;
+    cart(&client).await?;
+    Ok(())
+}
+
+/// The lock frees itself if its holder dies.
+async fn lock(client: &Client) -> Result<(), Error> {
+    let (key, lease) = (b"tour:lock", Duration::from_secs(10));
+    let Swapped::Yes(version) = client
+        .cas_with_ttl(key, Condition::Absent, b"mine", lease)
+        .await?
+    else {
+        println!("somebody else holds the lock");
+        return Ok(());
+    };
+    println!("the lock is ours: {:?}", client.ttl(key).await?);
+    // By its version: it may have expired, and be somebody else's by now.
+    client.cas(key, Condition::Version(version), None).await?;
+    Ok(())
+}
+
+/// Three requests a second.
+async fn rate_limit(client: &Client) -> Result<(), Error> {
+    for request in 1..=4 {
+        let count = client
+            .increment_with_ttl(b"tour:requests", 1, Duration::from_secs(1))
+            .await?;
+        println!(
+            "request {request} is {}",
+            if count <= 3 { "served" } else { "refused" }
+        );
+    }
+    Ok(())
+}
+
+/// Keys with one `{tag}` are written and removed all at once.
+async fn cart(client: &Client) -> Result<(), Error> {
+    client
+        .put_many(&[("{tour:cart}apples", "3"), ("{tour:cart}pears", "5")])
+        .await?;
+    let (mut rows, mut keys) = (client.scan_prefix(b"{tour:cart}"), Vec::new());
+    while let Some((key, value)) = rows.next().await.transpose()? {
+        println!("{} = {}", key.escape_ascii(), value.escape_ascii());
+        keys.push(key);
+    }
+    println!("{} keys removed", client.delete_many(&keys).await?);
+    Ok(())
+}

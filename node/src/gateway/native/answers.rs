@@ -1,0 +1,95 @@
+//! What a client is told of the outcome of its request.
+
+use super::commands::Asked;
+use crate::kv::{self, Answer, Failure};
+use bytes::Bytes;
+use flotilla_client::limits::RESPONSE_BYTES_MAX;
+use flotilla_client::protocol::{Reason, Rejection, Response, Row, Slice, Version, Versioned};
+use multiraft::{Outcome, Refusal};
+
+/// The response to a request that had this outcome.
+pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes {
+    let rejection = match outcome {
+        Outcome::Answered(bytes) if matches!(asked, Asked::Meta) => {
+            return Response::Meta(Slice(&bytes)).encode_in(version);
+        }
+        Outcome::Answered(bytes) => match Answer::decode(bytes) {
+            Some(answer) => return within_limit(answered(asked, &answer).encode_in(version), version),
+            // The entry was applied by a version that answers otherwise.
+            None => Rejection::Unknown,
+        },
+        Outcome::Refused(refusal) => refused(refusal),
+        Outcome::Unknown => Rejection::Unknown,
+    };
+    Response::Rejected(rejection).encode_in(version)
+}
+
+/// An older leader answers with more values at once than a client takes.
+fn within_limit(payload: Bytes, version: Version) -> Bytes {
+    match payload.len() > RESPONSE_BYTES_MAX {
+        true => {
+            Response::Rejected(Rejection::BadRequest(Failure::AnswerTooLong.to_string())).encode_in(version)
+        }
+        false => payload,
+    }
+}
+
+/// What a client is told of a refusal.
+pub(crate) fn refused(refusal: Refusal) -> Rejection {
+    Rejection::Refused(match refusal {
+        Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_) => {
+            Reason::NoLeader
+        }
+        Refusal::Overloaded => Reason::Overloaded,
+        Refusal::NoSpace => Reason::NoSpace,
+        Refusal::Stopping => Reason::Stopping,
+        Refusal::TooLarge => return Rejection::BadRequest("too large for one log entry".to_string()),
+    })
+}
+
+fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {
+    match (asked, answer) {
+        (Asked::Get, Answer::Nil) => Response::Value(None),
+        (Asked::Get, Answer::Record(record)) => Response::Value(Some(Versioned {
+            value: Slice(&record.value),
+            version: record.version,
+        })),
+        (Asked::Put | Asked::Batch, Answer::Done) => Response::Done,
+        (Asked::Delete, Answer::Integer(count)) => Response::Deleted(*count > 0),
+        (Asked::Cas, Answer::Integer(version)) => Response::Swapped(version.cast_unsigned()),
+        (Asked::Cas, Answer::Mismatch { version }) => Response::Mismatch(*version),
+        (Asked::Scan, Answer::Page(page)) => page_of(page),
+        (Asked::Expire, Answer::Integer(count)) => Response::Changed(*count > 0),
+        (Asked::Ttl, Answer::Nil) => Response::Ttl {
+            exists: false,
+            left_ms: None,
+        },
+        (Asked::Ttl, Answer::Expiry { deadline, stamp }) => Response::Ttl {
+            exists: true,
+            left_ms: deadline.map(|deadline| deadline.saturating_sub(*stamp)),
+        },
+        (Asked::Increment | Asked::DeleteMany, Answer::Integer(number)) => Response::Integer(*number),
+        (Asked::Increment, Answer::Many(steps)) if steps.len() == 2 => answered(asked, &steps[1]),
+        (Asked::GetMany, Answer::Values(values)) => {
+            Response::Values(values.iter().map(|value| value.as_deref().map(Slice)).collect())
+        }
+        (_, Answer::Failed(Failure::WrongRange)) => Response::Rejected(Rejection::Refused(Reason::Moved)),
+        (_, Answer::Failed(Failure::Expired)) => Response::Rejected(Rejection::Refused(Reason::TimedOut)),
+        (_, Answer::Failed(failure)) => Response::Rejected(Rejection::BadRequest(failure.to_string())),
+        (_, other) => {
+            tracing::error!(?other, "the state machine answered another question");
+            Response::Rejected(Rejection::Unknown)
+        }
+    }
+}
+
+fn page_of(page: &kv::answer::Page) -> Response<'_> {
+    let rows = page.rows.iter().map(|(key, value)| Row {
+        key: Slice(key),
+        value: value.as_deref().map(Slice),
+    });
+    Response::Page {
+        rows: rows.collect(),
+        next: page.next.as_deref().map(Slice),
+    }
+}

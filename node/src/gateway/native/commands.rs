@@ -1,0 +1,197 @@
+//! What the state machine is asked for a request that has been checked. Only commands and queries of the first rules are used, so
+//! the range's leader and replicas may be of any version.
+
+use crate::kv::{self, Command, Condition, ExpireCondition, Lifetime, Query, Step};
+use bytes::Bytes;
+use flotilla_client::protocol::{Expect, Mark, Operation, Request, Slice};
+
+/// What was asked, as far as the answer needs it.
+pub(super) enum Asked {
+    Get,
+    Put,
+    Delete,
+    Cas,
+    Batch,
+    Scan,
+    Meta,
+    Expire,
+    Ttl,
+    Increment,
+    GetMany,
+    DeleteMany,
+}
+
+impl Asked {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Asked::Get => "get",
+            Asked::Put => "put",
+            Asked::Delete => "delete",
+            Asked::Cas => "cas",
+            Asked::Batch => "batch",
+            Asked::Scan => "scan",
+            Asked::Meta => "meta",
+            Asked::Expire => "expire",
+            Asked::Ttl => "ttl",
+            Asked::Increment => "increment",
+            Asked::GetMany => "get_many",
+            Asked::DeleteMany => "delete_many",
+        }
+    }
+}
+
+/// The key to route by, the encoded command or query, and what its answer is to.
+pub(super) type Body<'a> = (Slice<'a>, Bytes, Asked);
+
+/// None: the request names no key.
+pub(super) fn body<'a>(request: &Request<'a>) -> Option<Body<'a>> {
+    if request.is_write() {
+        return write(request);
+    }
+    let (query, asked) = query(request)?;
+    Some((Slice(query.routing_key()?), query.encode(), asked))
+}
+
+fn query<'a>(request: &Request<'a>) -> Option<(Query<'a>, Asked)> {
+    Some(match *request {
+        Request::Get { key } => (Query::Get { key: to_kv(key) }, Asked::Get),
+        Request::Ttl { key } => (Query::Expiry { key: to_kv(key) }, Asked::Ttl),
+        Request::GetMany { ref keys } => (Query::GetMany { keys: all(keys) }, Asked::GetMany),
+        Request::Scan {
+            start,
+            end,
+            limit,
+            values,
+        } => {
+            let scan = kv::Scan {
+                start: to_kv(start),
+                end: end.map(to_kv),
+                pattern: None,
+                examine: limit,
+                values,
+            };
+            (Query::Scan(scan), Asked::Scan)
+        }
+        _ => return None,
+    })
+}
+
+fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
+    let (command, asked) = match *request {
+        Request::Put { key, value } => {
+            let (key, value) = (to_kv(key), to_kv(value));
+            (Command::Put { key, value }, Asked::Put)
+        }
+        Request::PutWithTtl { key, value, ttl_ms } => {
+            (set(key, value, Condition::Always, ttl_ms), Asked::Put)
+        }
+        Request::Delete { key } => (Command::Delete { keys: all(&[key]) }, Asked::Delete),
+        Request::DeleteMany { ref keys } => (Command::Delete { keys: all(keys) }, Asked::DeleteMany),
+        Request::Cas { key, expect, value } => (compare_and_set(key, expect, value, None), Asked::Cas),
+        Request::CasWithTtl {
+            key,
+            expect,
+            value,
+            ttl_ms,
+        } => (
+            compare_and_set(key, expect, Some(value), Some(ttl_ms)),
+            Asked::Cas,
+        ),
+        Request::Batch { ref operations } => {
+            let operations = operations.iter().map(operation).collect();
+            (Command::Batch { operations }, Asked::Batch)
+        }
+        Request::Expire { key, ttl_ms } => {
+            let (key, lifetime, condition) = (to_kv(key), lifetime(ttl_ms), ExpireCondition::default());
+            (
+                Command::Expire {
+                    key,
+                    lifetime,
+                    condition,
+                },
+                Asked::Expire,
+            )
+        }
+        Request::Increment { key, by, ttl_ms } => {
+            return Some((key, increment(key, by, ttl_ms), Asked::Increment));
+        }
+        _ => return None,
+    };
+    Some((Slice(command.routing_key()?), command.encode(), asked))
+}
+
+/// An encoded command as one that takes effect once.
+pub(super) fn once(mark: Mark, command: &[u8]) -> Bytes {
+    let mark = kv::Mark {
+        client: mark.client,
+        number: mark.number,
+        expires: mark.expires,
+    };
+    let command = kv::Slice(command);
+    Command::Once { mark, command }.encode()
+}
+
+fn to_kv(slice: Slice<'_>) -> kv::Slice<'_> {
+    kv::Slice(slice.0)
+}
+
+fn all<'a>(keys: &[Slice<'a>]) -> Vec<kv::Slice<'a>> {
+    keys.iter().copied().map(to_kv).collect()
+}
+
+fn lifetime(ttl_ms: Option<u64>) -> Lifetime {
+    ttl_ms.map_or(Lifetime::Forever, |ttl_ms| Lifetime::After(ttl_ms.cast_signed()))
+}
+
+fn operation<'a>(operation: &Operation<'a>) -> kv::Operation<'a> {
+    match *operation {
+        Operation::Put(key, value) => kv::Operation::Put(to_kv(key), to_kv(value)),
+        Operation::Delete(key) => kv::Operation::Delete(to_kv(key)),
+    }
+}
+
+fn set<'a>(key: Slice<'a>, value: Slice<'a>, condition: Condition, ttl_ms: u64) -> Command<'a> {
+    Command::Set {
+        key: to_kv(key),
+        value: to_kv(value),
+        condition,
+        lifetime: lifetime(Some(ttl_ms)),
+        get: false,
+    }
+}
+
+/// A counter that expires is made first, if there is none. So the sum can fail only where the first step did nothing.
+fn increment(key: Slice<'_>, delta: i64, ttl_ms: Option<u64>) -> Bytes {
+    let add = Command::Add {
+        key: to_kv(key),
+        delta,
+    }
+    .encode();
+    let Some(ttl_ms) = ttl_ms else {
+        return add;
+    };
+    let make = set(key, Slice(b"0"), Condition::Absent, ttl_ms).encode();
+    let steps = vec![Step::Write(kv::Slice(&make)), Step::Write(kv::Slice(&add))];
+    let watched = Vec::new();
+    Command::Transaction { watched, steps }.encode()
+}
+
+fn compare_and_set<'a>(
+    key: Slice<'a>,
+    expect: Expect<'a>,
+    value: Option<Slice<'a>>,
+    ttl_ms: Option<u64>,
+) -> Command<'a> {
+    let expect = match expect {
+        Expect::Absent => kv::Expect::Absent,
+        Expect::Present => kv::Expect::Present,
+        Expect::Version(version) => kv::Expect::Version(version),
+        Expect::Value(value) => kv::Expect::Value(to_kv(value)),
+    };
+    Command::CompareAndSet {
+        key: to_kv(key),
+        expect,
+        value: value.map(to_kv),
+        lifetime: lifetime(ttl_ms),
+    }
+}

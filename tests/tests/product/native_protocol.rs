@@ -1,0 +1,112 @@
+//! The page of the native protocol says what the encoder does: its test vectors, and the numbers of its messages.
+
+use bytes::BytesMut;
+use flotilla_client::fuzzing::{call_seeds, response_seeds};
+use flotilla_client::protocol::{
+    Call, Expect, HEAD_BYTES, Mark, Reason, Rejection, Request, Response, Row, Slice, Version, Versioned,
+};
+use std::fmt::Debug;
+
+fn page() -> String {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/native-protocol.md");
+    std::fs::read_to_string(path).expect("the page is there")
+}
+
+fn quoted(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+fn frame(version: Version, request: Request<'_>) -> Vec<u8> {
+    let (mut out, timeout_ms) = (BytesMut::new(), 5000);
+    Call { timeout_ms, request }.encode_frame_in(version, 7, &mut out);
+    out.to_vec()
+}
+
+#[test]
+fn the_vectors_are_what_the_encoder_writes() {
+    let page = page();
+    let byte = |hex| u8::from_str_radix(hex, 16).unwrap();
+    let vectors = quoted(page.split_once("## Test vectors").unwrap().1);
+    let mut vectors: Vec<Vec<u8>> = vectors
+        .map(|vector| vector.split(' ').map(byte).collect())
+        .collect();
+    let [key, value, a, b] = [b"k", b"v", b"a", b"b"].map(|bytes| Slice(bytes));
+    let call = |request| frame(Version::Two, request).split_off(HEAD_BYTES);
+    let answer = |response: Response<'_>| response.encode_in(Version::Two).to_vec();
+    let delete = Request::Delete { key }.encode_in(Version::Two);
+    let mark = Mark {
+        client: 1,
+        number: 2,
+        expires: 3,
+    };
+    let rows = vec![Row {
+        key: a,
+        value: Some(value),
+    }];
+    let last_page = Response::Page { rows, next: None };
+    assert_eq!(Response::read(&vectors.pop().unwrap()), Ok(last_page.clone()));
+    let written = [
+        frame(Version::Two, Request::Ping),
+        call(Request::Put { key, value }),
+        frame(Version::One, Request::Put { key, value }).split_off(HEAD_BYTES),
+        call(Request::Scan {
+            start: a,
+            end: Some(b),
+            limit: 100,
+            values: true,
+        }),
+        call(Request::Cas {
+            key,
+            expect: Expect::Version(300),
+            value: None,
+        }),
+        call(Request::Increment {
+            key,
+            by: -2,
+            ttl_ms: Some(1000),
+        }),
+        call(Request::Once {
+            mark,
+            write: Slice(&delete),
+        }),
+        answer(Response::Done),
+        answer(Response::Value(Some(Versioned { value, version: 3 }))),
+        answer(Response::Rejected(Rejection::Refused(Reason::Overloaded))),
+        answer(last_page),
+    ];
+    assert_eq!(vectors, written);
+}
+
+/// As the page names a message: `1 Get`.
+fn named(payload: &[u8], message: &impl Debug) -> String {
+    let shown = format!("{message:?}");
+    format!(
+        "{} {}",
+        payload[1],
+        shown.split([' ', '(']).next().unwrap_or_default()
+    )
+}
+
+#[test]
+fn the_messages_have_the_numbers_that_the_page_gives() {
+    let request = |seed: &Vec<u8>| {
+        let request = Call::read(seed).unwrap().request;
+        named(&request.encode(), &request)
+    };
+    let requests: Vec<String> = call_seeds().iter().map(request).collect();
+    let response = |seed: &Vec<u8>| named(seed, &Response::read(seed).unwrap());
+    let responses: Vec<String> = response_seeds().iter().map(response).collect();
+    let page = page();
+    let table = page.lines().skip_while(|line| !line.starts_with("| request |"));
+    let rows: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
+    assert!(rows.len() > 16, "the table is gone");
+    for row in rows {
+        let cells: Vec<&str> = row.split('|').collect();
+        for (cell, known) in [(cells[1], &requests), (cells[3], &responses)] {
+            assert!(
+                quoted(cell).all(|name| known.iter().any(|one| one == name)),
+                "{row}"
+            );
+        }
+    }
+}
