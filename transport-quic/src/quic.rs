@@ -121,10 +121,16 @@ impl Network for Quic {
                 let _ = started.send(Err(why));
             }
         })?;
-        Ok(Arc::new(Open {
-            transport: start.recv()??,
-            thread: Mutex::new(Some((alive, thread))),
-        }))
+        match start.recv()? {
+            Ok(transport) => {
+                let thread = Mutex::new(Some((alive, thread)));
+                Ok(Arc::new(Open { transport, thread }))
+            }
+            Err(why) => {
+                let _ = thread.join(); // it holds the disk, too, which the program may open again at once
+                Err(why)
+            }
+        }
     }
 }
 
@@ -152,8 +158,8 @@ fn run(
     runtime.block_on(async {
         tokio::select! {
             _ = closed => {}
-            why = rejected(&transport) => arrivals.end(why),
-            why = transport.lost() => arrivals.end(why),
+            why = rejected(&transport) => arrivals.rejected(why),
+            why = transport.lost() => arrivals.lost(why),
         }
         transport.shutdown().await;
     });

@@ -44,6 +44,8 @@ pub(super) enum Miss {
     Leader(NodeId),
     /// Not now, for this reason; it had no effect.
     Later(String),
+    /// It was not asked, for this reason.
+    Unreachable(String),
     Failed(Error),
 }
 

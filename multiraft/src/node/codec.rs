@@ -2,12 +2,15 @@
 //! program that wrote them, and without names a variant added in the middle would give every old command another meaning.
 
 use super::Error;
+use super::inspect::inspect;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A value as bytes, in the form that [`Machine::save`](super::Machine::save) has by default.
+/// A value as bytes, in the form that [`Machine::save`](super::Machine::save) has by default. `Some(None)`, `Some(())` and more than 256 levels
+/// of nesting are refused: they would not come back.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    rmp_serde::to_vec_named(value).map_err(|why| fault::<T>("written", why))
+    let written = inspect(value).and_then(|()| rmp_serde::to_vec_named(value));
+    written.map_err(|why| fault::<T>("written", why))
 }
 
 /// The value of what [`encode`] gave.

@@ -5,11 +5,12 @@ use crate::types::GroupId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why a call brought no answer. Only after [`Error::Unknown`] may it have had an effect.
+/// Why a call brought no answer. Only after [`Error::Unknown`] may a write have had an effect. Other calls have steps, some of which may be
+/// done, and can simply be made again.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// A write or a change of members may have taken effect, or may yet, once. Changes can simply be asked for again.
+    /// A write or a change of members may have taken effect, or may yet, once.
     #[error("outcome unknown: it may or may not take effect")]
     Unknown,
     /// The time ran out; this was in the way last. Try again.

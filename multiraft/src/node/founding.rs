@@ -1,11 +1,12 @@
 //! How a group begins, and begins only once.
 //!
-//! 1. Every founder promises to found it with these nodes and no others. They are asked in the order of their ids, so of two lists that
-//!    overlap one fails before anything is born. Other nodes are asked whether they have the group already.
+//! 1. Every node promises that the group is founded by these nodes and no others, unless it has the group already. They are asked in the
+//!    order of their ids, so of two lists one fails before anything is born. Only the founders must answer.
 //! 2. Every founder makes its replica; the caller last, so that after a crash it still has something to do.
 //!
 //! A node answers only one that it has admitted (`roster.rs`). So a founder whose disk was emptied gets no answer, and is told to end. A
-//! disk without any group could be such a one, whatever list it brings: it needs the answer of every node that it knows of.
+//! disk without any group could be such a one, whatever list it brings: it needs the answer of every node that it knows of, and as a
+//! founder it first waits until those have called that know it. Nodes that are down meanwhile, and that it was not told of, cannot stop it.
 
 use super::Error;
 use super::calls::{Miss, Request};
@@ -52,7 +53,7 @@ impl Shared {
         timeout: Duration,
     ) -> Result<bool, Error> {
         self.runs()?;
-        if self.living.lock().contains_key(&group) || self.roster.has_buried(group) {
+        if self.has_or_had(group) {
             return Ok(false);
         }
         self.check_founders(group, founders)?;
@@ -61,7 +62,7 @@ impl Shared {
             let mut pauses = Pauses::new();
             while !self.living.lock().contains_key(&group) {
                 match self.try_to_found(group, founders).await {
-                    Err(Miss::Later(why)) => obstacle = why,
+                    Err(Miss::Later(why) | Miss::Unreachable(why)) => obstacle = why,
                     Err(Miss::Failed(error)) if error != Error::Unknown => return Err(error),
                     _ => {}
                 }
@@ -93,28 +94,20 @@ impl Shared {
     }
 
     async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        let peers = self.roster.peers();
-        let is_blank = self.living.lock().is_empty();
-        if is_blank && peers.is_empty() && Instant::now() < self.promises.called_by {
-            return Err(Miss::Later(
-                "waiting whether a node calls that knows this one".to_owned(),
-            ));
-        }
-        let (promise, nothing) = (Request::Promise(group, founders.clone()), Bytes::new());
-        for node in peers.into_keys().filter(|node| !founders.contains(node)) {
-            let asked = self.ask(node, &promise, &nothing);
-            match self.background.within(BYSTANDER_TIME, asked).await {
-                Some(Ok(_)) => {}
-                Some(Err(miss)) if is_blank || matches!(miss, Miss::Failed(Error::Invalid(_))) => {
-                    return Err(miss);
-                }
-                None if is_blank => return Err(Miss::Later(format!("{node} does not answer"))),
-                _ => {}
-            }
-        }
         let began = Instant::now();
-        for node in founders {
-            self.ask(*node, &promise, &nothing).await?;
+        // Just after a start, a node that cannot be reached may only not be linked yet.
+        let needs_all = self.living.lock().is_empty() || began < self.promises.called_by;
+        let (promise, nothing) = (Request::Promise(group, founders.clone()), Bytes::new());
+        let nodes = self.roster.peers().into_keys().chain(founders.iter().copied());
+        for node in nodes.collect::<BTreeSet<_>>() {
+            let asked = self.ask(node, &promise, &nothing);
+            if needs_all || founders.contains(&node) {
+                asked.await?;
+            } else if let Some(Err(miss @ (Miss::Later(_) | Miss::Failed(Error::Invalid(_))))) =
+                self.background.within(BYSTANDER_TIME, asked).await
+            {
+                return Err(miss);
+            }
         }
         if began.elapsed() > PROMISE_TIME / 2 {
             return Err(Miss::Later("the founders answer too slowly".to_owned()));
@@ -138,10 +131,13 @@ impl Shared {
                 .then_some(())
                 .ok_or(Error::Invalid(fault).into());
         }
-        if !founders.contains(&self.id) {
-            return Ok(());
-        }
         let now = Instant::now();
+        if founders.contains(&self.id) && self.living.lock().is_empty() && now < self.promises.called_by {
+            return Err(Miss::Later(format!(
+                "{} waits whether a node calls that knows it",
+                self.id
+            )));
+        }
         let mut given = self
             .promises
             .given

@@ -60,7 +60,12 @@ impl Arrivals for Door {
         let _ = self.calls.send((payload, reply)); // the node has stopped
     }
 
-    fn end(&self, why: String) {
+    fn rejected(&self, why: String) {
+        self.roster.reject(&why);
+        self.lost(why);
+    }
+
+    fn lost(&self, why: String) {
         tracing::error!(%why, "this node stops");
         self.signals.end(&self.intake, why);
     }
@@ -100,6 +105,7 @@ impl Shared {
             self.signals.news.notify_one();
         }
         if let Some(rejection) = self.roster.banned(self.id) {
+            self.roster.reject(&rejection.words);
             self.signals.end(&self.intake, rejection.words);
         }
         Ok(())

@@ -13,19 +13,20 @@ use std::ops::ControlFlow;
 /// The state of one group. It has two places, and both survive restarts and reach new members without a line of the program's:
 ///
 /// * **`self`**, in memory. Every checkpoint saves it whole, while the groups of its worker wait: for up to a few megabytes.
-/// * **The rows** of the [`Context`], in the store. A checkpoint writes only what changed: for any amount.
+/// * **The rows** of the [`Context`], in the store. A checkpoint writes only what changed: for any amount, in rows of less than 64 MiB.
 ///
 /// Every replica must come to the same state and answers. So `apply` looks at nothing but its arguments: no clock, no random number, no
-/// file, no order of a `HashMap`. A panic in it ends the process, on every replica and after every restart: answer with a `Result`.
+/// file, no order of a `HashMap`. A panic in it ends the process, on every replica and after every restart: answer with a `Result`. One in
+/// `query` ends the process, too.
 pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     /// What changes the state.
-    type Command: Serialize + DeserializeOwned;
+    type Command: Serialize + DeserializeOwned + Send;
     /// What a command is answered with.
-    type Answer: Serialize + DeserializeOwned;
+    type Answer: Serialize + DeserializeOwned + Send;
     /// What reads the state.
-    type Query: Serialize + DeserializeOwned;
+    type Query: Serialize + DeserializeOwned + Send;
     /// What a query is answered with.
-    type Found: Serialize + DeserializeOwned;
+    type Found: Serialize + DeserializeOwned + Send;
 
     /// Applies a committed command. A restart applies those since the last checkpoint again, to the state of then.
     fn apply(&mut self, command: Self::Command, context: &mut Context<'_>) -> Self::Answer;
@@ -38,7 +39,8 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
         Ok(encode(self)?)
     }
 
-    /// Makes a new machine what it was when `save` gave these bytes, perhaps in an older version of the program.
+    /// Makes a new machine what it was when `save` gave these bytes, perhaps in an older version of the program. By default
+    /// all of `self` is replaced, and a field that serde skips gets its `Default`: a machine with a cache or a handle has its own `load`.
     fn load(&mut self, saved: &[u8]) -> Result<(), Cause> {
         *self = decode(saved)?;
         Ok(())

@@ -3,8 +3,10 @@
 
 use super::Error;
 use super::adapter::MARK;
-use super::calls::{Attempt, Miss};
+use super::calls::{Attempt, Miss, Request};
 use super::codec::{decode, encode_plain};
+use super::roster::Known;
+use super::routing::Pauses;
 use super::shared::Shared;
 use crate::limits::MEMBERS_MAX;
 use crate::types::{GroupId, Membership, NodeId, ReplicaId};
@@ -130,6 +132,46 @@ impl Shared {
         Err(Miss::Later(format!("{node} has not taken over")))
     }
 
+    /// Bans a node, once nobody who can be reached counts on it, itself included.
+    pub(super) async fn forget(&self, node: NodeId) -> Result<(), Error> {
+        if node == self.id {
+            return Err(Error::Invalid(format!(
+                "{node} cannot forget itself: ask another node"
+            )));
+        }
+        let mut obstacle = "not all nodes answered".to_owned();
+        let attempts = async {
+            let mut pauses = Pauses::new();
+            while let Some(why) = self.who_counts_on(node).await? {
+                obstacle = why;
+                pauses.wait(self).await?;
+            }
+            self.runs() // workers that have stopped tell of no groups
+        };
+        let outcome = self.background.within(self.options.timeout, attempts).await;
+        outcome.unwrap_or(Err(Error::Unavailable(obstacle)))?;
+        let news = Known {
+            forgotten: [node].into(),
+            ..Known::default()
+        };
+        self.roster.learn(news).map_err(Error::Unavailable)?;
+        self.signals.news.notify_one();
+        Ok(())
+    }
+
+    /// What a follower says; what a leader says is an error.
+    async fn who_counts_on(&self, node: NodeId) -> Result<Option<String>, Error> {
+        let mut claim = None;
+        for other in self.roster.peers().into_keys().chain([self.id]) {
+            match self.ask(other, &Request::Release(node), &Bytes::new()).await {
+                Err(Miss::Failed(error @ Error::Invalid(_))) => return Err(error),
+                Err(Miss::Later(why)) => claim = Some(why),
+                _ => {}
+            }
+        }
+        Ok(claim)
+    }
+
     /// Fails if a group here still counts on the node.
     pub(super) async fn release(&self, node: NodeId) -> Result<(), Miss> {
         let groups: Vec<GroupId> = self.living.lock().keys().copied().collect();
@@ -137,16 +179,13 @@ impl Shared {
             let Some(status) = self.status(group).await else {
                 continue;
             };
-            // A follower may not have heard of the removal yet; its leader is asked, too.
-            let leader = status
-                .leader
-                .and_then(|leader| status.membership.nodes.get(&leader));
-            let leaves_it_to_leader = leader.is_some_and(|leader| ![self.id, node].contains(leader));
-            if replica_on(&status.membership, node).is_some() && !leaves_it_to_leader {
-                return Err(Error::Invalid(format!(
-                    "{node} is a member of {group}: remove or replace it first"
-                ))
-                .into());
+            if replica_on(&status.membership, node).is_some() {
+                let why = format!("{node} is a member of {group}: remove or replace it first");
+                // A follower may only not have heard of the removal yet.
+                return Err(match status.role {
+                    RoleKind::Leader => Error::Invalid(why).into(),
+                    _ => Miss::Later(why),
+                });
             }
         }
         Ok(())

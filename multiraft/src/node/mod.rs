@@ -48,6 +48,7 @@ mod calls;
 mod codec;
 mod error;
 mod founding;
+mod inspect;
 mod links;
 mod machine;
 mod members;
@@ -71,10 +72,7 @@ pub use raft::Raft;
 use crate::counters::Counters;
 use crate::host::Host;
 use crate::types::{GroupId, NodeId};
-use bytes::Bytes;
-use calls::{Miss, Request};
 use metrics::Tallies;
-use roster::Known;
 use shared::Shared;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -124,33 +122,7 @@ impl<M: Machine> Node<M> {
     /// Makes the cluster forget a node for good: nobody dials it any more, and if it calls, it is told to stop. Refused while a node that
     /// can be reached has a group with it as a member.
     pub async fn forget(&self, node: NodeId) -> Result<(), Error> {
-        let shared = &self.shared;
-        shared.runs()?;
-        if node == shared.id {
-            return Err(Error::Invalid(format!(
-                "{node} cannot forget itself: ask another node"
-            )));
-        }
-        let others = self.peers().into_keys().filter(|other| *other != node);
-        let asked = async {
-            for other in others.chain([shared.id]) {
-                let attempt = shared.ask(other, &Request::Release(node), &Bytes::new()).await;
-                if let Err(Miss::Failed(error @ Error::Invalid(_))) = attempt {
-                    return Err(error);
-                }
-            }
-            Ok(())
-        };
-        let asked = shared.background.within(shared.options.timeout, asked).await;
-        asked.unwrap_or_else(|| Err(Error::Unavailable("not all nodes answered".to_owned())))?;
-        shared.runs()?; // workers that have stopped tell of no groups
-        let news = Known {
-            forgotten: [node].into(),
-            ..Known::default()
-        };
-        shared.roster.learn(news).map_err(Error::Unavailable)?;
-        shared.signals.news.notify_one();
-        Ok(())
+        self.shared.forget(node).await
     }
 
     /// Returns when the node has stopped by itself, with the reason: its disk is not the one that the others know, it was forgotten, or its

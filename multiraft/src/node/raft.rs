@@ -7,7 +7,6 @@ use super::members::{Goal, Members};
 use super::routing::Journey;
 use super::shared::{Shared, too_large};
 use super::{Error, Machine};
-use crate::host::Failure;
 use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use raft_core::{ReadPolicy, Status};
@@ -17,7 +16,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One group, from any node: calls find its leader, wait through elections, and end after [`Options::timeout`](super::Options::timeout).
+/// One group, from any node: calls find its leader, wait through elections, and give each of their steps
+/// [`Options::timeout`](super::Options::timeout).
 /// Cheap to clone. It cannot stop anything, and outlives its node, whose end it reports as [`Error::Stopped`].
 ///
 /// Dropping a call's future stops the waiting, and takes nothing back.
@@ -77,8 +77,9 @@ impl<M: Machine> Raft<M> {
     /// Founds the group with these nodes as its voters, this one among them, and waits for its first leader. All of them must run; one or
     /// all may call it, with the same list.
     ///
-    /// It is safe at every start: on a disk that has the group, or had it, it does nothing, and a node whose disk was emptied is stopped by
-    /// the others instead of beginning a second history.
+    /// It is safe at every start: on a disk that has the group, or had it, it does nothing. A node whose disk was emptied begins no second
+    /// history, as long as one node that knew it is among its peers, or runs and can call it. For that call, the first group of a disk waits
+    /// a few seconds.
     pub async fn found(&self, founders: impl IntoIterator<Item = NodeId>) -> Result<(), Error> {
         let founders = founders.into_iter().collect();
         if self.shared.found(self.group, &founders, self.timeout).await? {
@@ -87,17 +88,20 @@ impl<M: Machine> Raft<M> {
         Ok(())
     }
 
-    /// Makes this node a voter of a group that exists: [`add_voter`](Self::add_voter) of itself, unless it is a voter already, or was
-    /// removed. So it is safe at every start.
+    /// Makes this node a voter of a group that exists, unless it was removed from it. So it is safe at every start, but for a node that
+    /// shall stay a learner.
     pub async fn join(&self) -> Result<(), Error> {
         self.shared.runs()?;
-        let is_done = match self.status().await {
-            Some(status) => status.membership.is_voter(status.id),
-            None => self.shared.roster.has_buried(self.group),
-        };
-        match is_done {
-            true => Ok(()),
-            false => self.add_voter(self.shared.id).await,
+        let status = self.status().await;
+        if status.is_some_and(|status| status.membership.is_voter(status.id)) {
+            return Ok(());
+        }
+        if !self.shared.has_or_had(self.group) {
+            return self.add_voter(self.shared.id).await;
+        }
+        match self.promote(self.shared.id).await {
+            Err(Error::Invalid(_)) => Ok(()), // it is no member any more
+            promoted => promoted,
         }
     }
 
@@ -164,10 +168,15 @@ impl<M: Machine> Raft<M> {
     /// it gets a snapshot. The store takes checkpoints by itself, too.
     pub async fn compact(&self) -> Result<u64, Error> {
         let raft = self.shared.rafts.of(self.group);
-        let index = raft.snapshot().await.map_err(|failure: Failure| {
-            let stopped = self.shared.runs().err();
-            stopped.unwrap_or_else(|| Error::Invalid(failure.to_string()))
-        })?;
+        let index = match self.shared.background.within(self.timeout, raft.snapshot()).await {
+            Some(Ok(index)) => index,
+            Some(Err(failure)) => return self.shared.runs().and(Err(Error::Invalid(failure.to_string()))),
+            None => {
+                return Err(Error::Unavailable(
+                    "the checkpoint is still being written".to_owned(),
+                ));
+            }
+        };
         raft.truncate(index);
         Ok(index.0)
     }

@@ -2,9 +2,9 @@
 //! comes with another disk than before, or with an older copy of it, gets no link and is told to end. No vote or entry passes before
 //! both sides have written the other down.
 //!
-//! Each node tells its last starts, with a random number for each. A copy lacks the starts that came after it was made, however often it
-//! is started itself. A copy made during the last start that the others saw cannot be told so; for that there is only `raft_core`'s watch
-//! for lapses.
+//! Each node tells its last starts, with a random number for each, and a copy lacks those that came after it was made. A disk that was
+//! told to end writes that down and starts no more: else a supervisor would restart it until it has nothing left to tell of. A copy made
+//! during the last start that the others saw cannot be told so; for that there is only `raft_core`'s watch for lapses.
 //!
 //! Nodes pass on whom they know and who is forgotten, so one that joins needs a single address, and refuses the same disks.
 
@@ -35,6 +35,8 @@ pub(super) struct Introduction {
 pub(super) struct Known {
     pub(super) met: BTreeMap<NodeId, Introduction>,
     pub(super) forgotten: BTreeSet<NodeId>,
+    /// Why this disk starts no more.
+    pub(super) rejected: Option<String>,
 }
 
 /// That, and the disk which keeps it.
@@ -57,6 +59,10 @@ impl Introduction {
             payload_bytes_max,
             starts: vec![(incarnation, RandomState::new().hash_one(incarnation) as u32)],
         }
+    }
+
+    fn continues(&self, seen: &Introduction) -> bool {
+        self.disk == seen.disk && seen.starts.last().is_some_and(|last| self.starts.contains(last))
     }
 
     /// Why the node that was seen so cannot be the one that says `told`.
@@ -83,12 +89,18 @@ impl Roster {
             [] => Known::default(),
             kept => decode(kept).map_err(|why| format!("the roster is damaged: {why}"))?,
         };
+        if let Some(why) = known.rejected {
+            return Err(format!("this disk was refused before: {why}").into());
+        }
         if let Some(before) = known.met.get(&node) {
-            if before.disk != own.disk || before.starts.last().map(|start| start.0) >= Some(own.starts[0].0) {
-                return Err(format!(
-                    "{node} has lost its log and state, or they are older than its roster; {ADVICE}"
-                )
-                .into());
+            if before.disk != own.disk {
+                return Err(format!("{node} has lost its log and state; {ADVICE}").into());
+            }
+            if before.starts.last().map(|start| start.0) >= Some(own.starts[0].0) {
+                let why = format!("the log and state of {node} are older than its roster; {ADVICE}");
+                known.rejected = Some(why.clone());
+                storage.keep_roster(&encode_plain(&known))?;
+                return Err(why.into());
             }
             let recent = before.starts.len().saturating_sub(STARTS_MAX - 1);
             own.starts.splice(..0, before.starts[recent..].iter().copied());
@@ -157,16 +169,25 @@ impl Roster {
         verdict.and(changed.map_err(|why| rejection(why, false)))
     }
 
-    /// Takes over what another node knows. What was seen here counts more than hearsay. True: there was news.
+    /// Takes over what another node knows, as far as it continues what was seen here. True: there was news.
     pub(super) fn learn(&self, theirs: Known) -> Result<bool, String> {
         self.change(|known| {
             known.forgotten.extend(theirs.forgotten);
-            for (node, met) in theirs.met {
-                known.met.entry(node).or_insert(met);
+            for (node, told) in theirs.met.into_iter().filter(|(node, _)| *node != self.node) {
+                if known.met.get(&node).is_none_or(|seen| told.continues(seen)) {
+                    known.met.insert(node, told);
+                }
             }
-            let Known { met, forgotten } = known;
+            let Known { met, forgotten, .. } = known;
             met.retain(|node, _| *node == self.node || !forgotten.contains(node));
         })
+    }
+
+    /// This disk starts no more.
+    pub(super) fn reject(&self, why: &str) {
+        if let Err(why) = self.change(|known| known.rejected = Some(why.to_owned())) {
+            tracing::error!(%why, "this disk may be started again, and must not be");
+        }
     }
 
     /// Nobody acts on a change before it is durable.
@@ -198,4 +219,4 @@ impl Roster {
     }
 }
 
-const ADVICE: &str = "bring the newest disk back, or let it join as a new node, with an unused id and an empty disk, and replace the old one";
+const ADVICE: &str = "bring its newest disk back, whole, or let it join as a new node, with an unused id and an empty disk, and replace the old one";

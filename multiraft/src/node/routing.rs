@@ -59,9 +59,7 @@ impl Journey<'_> {
         let outcome = self.shared.background.within(timeout, attempts).await;
         let has_effect = matches!(self.request, Request::Write(_) | Request::Change(..));
         match outcome {
-            Some(Err(Error::Stopped(_))) | None
-                if has_effect && (standing.is_unsure || standing.is_asking) =>
-            {
+            Some(Err(_)) | None if has_effect && (standing.is_unsure || standing.is_asking) => {
                 Err(Error::Unknown)
             }
             Some(outcome) => outcome,
@@ -81,7 +79,7 @@ impl Journey<'_> {
                     standing.is_unsure = true;
                 }
                 Err(Miss::Failed(error)) => return Err(error),
-                Err(Miss::Later(why)) => standing.obstacle = why,
+                Err(Miss::Later(why) | Miss::Unreachable(why)) => standing.obstacle = why,
                 Err(Miss::Leader(_)) => standing.obstacle = "leadership changes".to_owned(),
                 Err(Miss::NoReplica) => {
                     standing.obstacle = format!("no node that was asked has {}: was it founded?", self.group);
@@ -137,7 +135,7 @@ impl Journey<'_> {
             }
             match attempt {
                 Err(Miss::NoReplica) => {}
-                Err(later @ (Miss::Later(_) | Miss::Leader(_))) => miss = later,
+                Err(later @ (Miss::Later(_) | Miss::Leader(_) | Miss::Unreachable(_))) => miss = later,
                 ended => {
                     self.guide.store(node.0, Ordering::Relaxed);
                     return ended;

@@ -73,7 +73,9 @@ impl Shared {
         self.network.call(node, pack(request, body), answer);
         match reply.await {
             Ok(Ok(reply)) => unpack_attempt(&reply),
-            Ok(Err(CallFault::NotSent(why))) => Err(Miss::Later(format!("{node} cannot be reached: {why}"))),
+            Ok(Err(CallFault::NotSent(why))) => {
+                Err(Miss::Unreachable(format!("{node} cannot be reached: {why}")))
+            }
             _ => Err(Error::Unknown.into()),
         }
     }
@@ -116,6 +118,12 @@ impl Shared {
         // A command that is committed and cannot be read would end every replica.
         (self.check)(payload)?;
         Ok(self.rafts.of(group).write(payload.clone()).await?)
+    }
+
+    /// Whether this disk holds a state of the group, or did. A group leaves the living only when its tombstone is durable.
+    pub(super) fn has_or_had(&self, group: GroupId) -> bool {
+        let is_living = self.living.lock().contains_key(&group);
+        is_living || self.roster.has_buried(group)
     }
 
     /// The replica here, as it is now; None also while it waits for its first snapshot.

@@ -1,1 +1,174 @@
-//! Nodes in memory.
+//! Nodes with real threads, over disks and a network in memory.
+
+mod calls;
+mod disks;
+mod members;
+
+use super::{Builder, Context, Error, Machine, Node, Options, Raft, StartError};
+use crate::testing::{MemDisk, MemNetwork};
+use crate::types::{GroupId, NodeId};
+use raft_core::{ReadPolicy, Status};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const GROUP: GroupId = GroupId(1);
+/// For what must come, on a machine that may be starved.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// For what must not.
+const BRIEFLY: Duration = Duration::from_millis(400);
+
+/// Words: their number in memory, and each in a row.
+#[derive(Default, Serialize, Deserialize)]
+struct Diary {
+    count: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Note(String),
+    Erase(String),
+    /// Is written without its field, and so cannot be read.
+    Broken {
+        #[serde(skip_serializing)]
+        _field: u8,
+    },
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Found {
+    count: u64,
+    words: Vec<String>,
+    clock: Option<u64>,
+}
+
+impl Machine for Diary {
+    type Command = Command;
+    type Answer = u64;
+    /// A prefix of words; None: the clock instead.
+    type Query = Option<String>;
+    type Found = Found;
+
+    fn apply(&mut self, command: Command, context: &mut Context<'_>) -> u64 {
+        match command {
+            Command::Note(word) => context.put(word, ""),
+            Command::Erase(word) => context.delete(word),
+            Command::Broken { .. } => unreachable!("it is never proposed"),
+        }
+        self.count += 1;
+        self.count
+    }
+
+    fn query(&self, prefix: Option<String>, context: &Context<'_>) -> Found {
+        let words = prefix.iter().flat_map(|prefix| context.scan(prefix));
+        Found {
+            count: self.count,
+            words: words
+                .map(|(word, _)| String::from_utf8_lossy(&word).into_owned())
+                .collect(),
+            clock: prefix.is_none().then(|| context.clock()),
+        }
+    }
+
+    fn shrinks(command: &Command) -> bool {
+        matches!(command, Command::Erase(_))
+    }
+}
+
+fn note(word: &str) -> Command {
+    Command::Note(word.to_owned())
+}
+
+fn ids<const N: usize>(ids: [u64; N]) -> [NodeId; N] {
+    ids.map(NodeId)
+}
+
+#[derive(Default)]
+struct Cluster {
+    network: MemNetwork,
+    options: Options,
+    disks: BTreeMap<u64, MemDisk>,
+    nodes: BTreeMap<u64, Node<Diary>>,
+}
+
+impl Cluster {
+    /// Nodes 1 to `count`, without a group.
+    fn of(count: u64) -> Cluster {
+        let mut cluster = Cluster::default();
+        cluster.options.timeout = PATIENCE;
+        (1..=count).for_each(|id| cluster.start(id));
+        cluster
+    }
+
+    /// The same, and 1 to 3 have noted `first`.
+    async fn founded(count: u64) -> Cluster {
+        let cluster = Cluster::of(count);
+        cluster.raft(1).found(ids([1, 2, 3])).await.expect("all run");
+        cluster.note(1, "first").await;
+        cluster
+    }
+
+    fn start(&mut self, id: u64) {
+        self.try_start(id).expect("it starts");
+    }
+
+    fn try_start(&mut self, id: u64) -> Result<(), StartError> {
+        self.stop(id);
+        let disk = self.disks.entry(id).or_default().clone();
+        let builder = Builder::new(NodeId(id), disk, self.network.clone(), |_| Diary::default());
+        self.nodes
+            .insert(id, builder.options(self.options.clone()).start()?);
+        Ok(())
+    }
+
+    fn stop(&mut self, id: u64) {
+        self.nodes.remove(&id);
+    }
+
+    fn raft(&self, id: u64) -> Raft<Diary> {
+        self.nodes[&id].raft(GROUP)
+    }
+
+    /// Whatever elections come between.
+    async fn note(&self, id: u64, word: &str) {
+        let mut written = Err(Error::Unknown);
+        while written == Err(Error::Unknown) {
+            written = self.raft(id).write(note(word)).await;
+        }
+        written.expect("a majority runs");
+    }
+
+    /// What the replica on this node holds.
+    async fn words(&self, id: u64) -> Vec<String> {
+        self.until(id, |status| status.is_some_and(|status| status.applied.0 > 0))
+            .await;
+        let raft = self.raft(id);
+        let found = raft.read_as(Some(String::new()), ReadPolicy::Here).await;
+        found.expect("a majority runs").words
+    }
+
+    async fn until(&self, id: u64, holds: impl Fn(Option<&Status>) -> bool) {
+        let mut watch = self.raft(id).watch();
+        self.raft(id).status().await; // so that the watch has been told
+        let waited = tokio::time::timeout(PATIENCE, watch.wait_for(|status| holds(status.as_ref()))).await;
+        waited.expect("in time").expect("the node runs");
+    }
+
+    /// Voters and learners.
+    async fn members(&self, id: u64) -> [Vec<u64>; 2] {
+        let members = self.raft(id).members().await.expect("a majority runs");
+        [members.voters, members.learners].map(|nodes| nodes.iter().map(|node| node.0).collect())
+    }
+
+    /// Why the node stops.
+    async fn stopped(&self, id: u64) -> String {
+        let stopped = tokio::time::timeout(PATIENCE, self.nodes[&id].stopped()).await;
+        stopped.expect("it stops").to_string()
+    }
+}
+
+#[track_caller]
+fn says<T: std::fmt::Debug>(outcome: Result<T, impl ToString>, words: &str) {
+    let said = outcome.expect_err(words).to_string();
+    assert!(said.contains(words), "{said}");
+}

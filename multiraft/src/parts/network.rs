@@ -66,14 +66,15 @@ pub trait OpenNetwork: RaftNetwork {
 pub struct Rejection {
     /// For both sides' logs.
     pub words: String,
-    /// It never will: the network calls [`Arrivals::end`] on that node.
+    /// It never will: the network calls [`Arrivals::rejected`] on that node.
     pub is_final: bool,
 }
 
-/// What an open network calls. `from` is always the node as the network authenticated it. Snapshots go to the [`BulkSink`].
+/// What an open network calls. `from` is always the node as the network authenticated it. Snapshots go to the [`BulkSink`]. No call
+/// blocks, unless it says so.
 pub trait Arrivals: BulkSink {
     /// May there be a link? Asked on both sides before anything else of it is delivered, also about a node that is no peer yet: if it is
-    /// admitted, `set_peer` follows. May write a small file; the other calls do not block.
+    /// admitted, `set_peer` follows. May write a small file.
     fn admit(&self, node: NodeId, introduction: &[u8]) -> Result<(), Rejection>;
     /// Why this node gets no link, whatever it says.
     fn banned(&self, node: NodeId) -> Option<Rejection>;
@@ -85,6 +86,8 @@ pub trait Arrivals: BulkSink {
     fn congested(&self, node: NodeId);
     /// A call. If `reply` is dropped, the caller hears [`CallFault::Lost`].
     fn call(&self, from: NodeId, payload: Bytes, reply: Box<dyn FnOnce(Bytes) + Send>);
-    /// This node must not go on: another one rejected it finally, or the network is lost.
-    fn end(&self, why: String);
+    /// Another node has rejected this one finally. It stops, and its disk starts no more. May write a small file.
+    fn rejected(&self, why: String);
+    /// The network is lost for good: the node stops.
+    fn lost(&self, why: String);
 }

@@ -32,7 +32,7 @@ impl Running {
         if let Err(rejection) = &verdict
             && rejection.is_final
         {
-            other.arrivals.end(rejection.words.clone());
+            other.arrivals.rejected(rejection.words.clone());
         }
         verdict.is_ok()
     }

@@ -1,0 +1,156 @@
+//! Finds values that MessagePack would not bring back as they are, before they are written: `Some(None)` and `Some(())` would come back as
+//! `None`, and what is nested too deeply would overflow the stack of every replica that reads it.
+
+use rmp_serde::encode::Error;
+use serde::ser::{self, Error as _, Serialize};
+
+/// Most levels of structs, enums, options and collections.
+const DEPTH_MAX: usize = 256;
+
+pub(super) fn inspect<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
+    value.serialize(Level(0)).map(drop)
+}
+
+/// Walks a value at this depth.
+#[derive(Clone, Copy)]
+struct Level(usize);
+
+#[derive(PartialEq)]
+enum Form {
+    Nil,
+    Other,
+}
+
+impl Level {
+    fn inner<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
+        match self.0 < DEPTH_MAX {
+            true => value.serialize(Level(self.0 + 1)),
+            false => Err(Error::custom(format!("it is nested more than {DEPTH_MAX} deep"))),
+        }
+    }
+}
+
+macro_rules! leaves {
+    ($form:ident: $($name:ident($($type:ty),*))*) => {$(
+        fn $name(self, $(_: $type),*) -> Result<Form, Error> {
+            Ok(Form::$form)
+        }
+    )*};
+}
+
+macro_rules! beginnings {
+    ($($name:ident($($type:ty),*) -> $compound:ident)*) => {$(
+        type $compound = Level;
+        fn $name(self, $(_: $type),*) -> Result<Level, Error> {
+            Ok(self)
+        }
+    )*};
+}
+
+macro_rules! compounds {
+    ($($compound:ident: $($name:ident($($type:ty)?))+;)*) => {$(
+        impl ser::$compound for Level {
+            type Ok = Form;
+            type Error = Error;
+            $(fn $name<T: Serialize + ?Sized>(&mut self, $(_: $type,)? value: &T) -> Result<(), Error> {
+                self.inner(value).map(drop)
+            })+
+            fn end(self) -> Result<Form, Error> {
+                Ok(Form::Other)
+            }
+        }
+    )*};
+}
+
+type Name = &'static str;
+
+impl ser::Serializer for Level {
+    type Ok = Form;
+    type Error = Error;
+
+    leaves! { Nil: serialize_none() serialize_unit() }
+    leaves! { Other:
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
+        serialize_bool(bool) serialize_f32(f32) serialize_f64(f64) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        serialize_unit_struct(Name) serialize_unit_variant(Name, u32, Name)
+    }
+    beginnings! {
+        serialize_seq(Option<usize>) -> SerializeSeq
+        serialize_map(Option<usize>) -> SerializeMap
+        serialize_tuple(usize) -> SerializeTuple
+        serialize_tuple_struct(Name, usize) -> SerializeTupleStruct
+        serialize_tuple_variant(Name, u32, Name, usize) -> SerializeTupleVariant
+        serialize_struct(Name, usize) -> SerializeStruct
+        serialize_struct_variant(Name, u32, Name, usize) -> SerializeStructVariant
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
+        match self.inner(value)? {
+            Form::Nil => Err(Error::custom(
+                "`Some(None)` and `Some(())` would be read as `None`: use an enum or a bool",
+            )),
+            Form::Other => Ok(Form::Other),
+        }
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result<Form, Error> {
+        self.inner(value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: Name,
+        _: u32,
+        _: Name,
+        value: &T,
+    ) -> Result<Form, Error> {
+        self.inner(value).map(|_| Form::Other)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+compounds! {
+    SerializeSeq: serialize_element();
+    SerializeMap: serialize_key() serialize_value();
+    SerializeTuple: serialize_element();
+    SerializeTupleStruct: serialize_field();
+    SerializeTupleVariant: serialize_field();
+    SerializeStruct: serialize_field(Name);
+    SerializeStructVariant: serialize_field(Name);
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::node::{decode, encode};
+    use serde::{Deserialize, Serialize};
+    use std::collections::BTreeMap;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Tree {
+        Leaf,
+        Not(Box<Tree>),
+        Patch { field: Option<Option<u8>> },
+    }
+
+    #[test]
+    fn what_would_come_back_changed_or_not_at_all_is_not_written() {
+        let deep = |levels| (0..levels).fold(Tree::Leaf, |tree, _| Tree::Not(Box::new(tree)));
+        let patch = |field| Tree::Patch { field };
+        for tree in [deep(256), patch(None), patch(Some(Some(0)))] {
+            assert_eq!(decode(&encode(&tree).unwrap()), Ok(tree));
+        }
+        assert!(encode(&deep(257)).unwrap_err().to_string().contains("nested"));
+        let hidden = BTreeMap::from([((1, 2), vec![patch(Some(None))])]);
+        assert!(
+            encode(&hidden)
+                .unwrap_err()
+                .to_string()
+                .contains("would be read as `None`")
+        );
+        assert!(encode(&Some(())).is_err());
+    }
+}

@@ -1,0 +1,90 @@
+//! Members come and go.
+
+use super::*;
+
+#[tokio::test]
+async fn a_node_is_learner_voter_learner_and_gone_and_every_step_can_be_repeated() {
+    let cluster = Cluster::founded(4).await;
+    let (raft, four) = (cluster.raft(2), NodeId(4));
+    says(raft.promote(four).await, "add it first");
+    for _ in 0..2 {
+        raft.add_learner(four).await.unwrap();
+        assert_eq!(cluster.members(1).await, [vec![1, 2, 3], vec![4]]);
+    }
+    assert_eq!(cluster.words(4).await, ["first"]);
+    says(raft.transfer_leadership(four).await, "no voter");
+    for _ in 0..2 {
+        raft.promote(four).await.unwrap();
+        raft.add_learner(four).await.unwrap();
+        assert_eq!(cluster.members(1).await, [vec![1, 2, 3, 4], vec![]]);
+    }
+    for _ in 0..2 {
+        raft.demote(four).await.unwrap();
+        assert_eq!(cluster.members(1).await, [vec![1, 2, 3], vec![4]]);
+    }
+    for _ in 0..2 {
+        raft.remove(four).await.unwrap();
+        assert_eq!(cluster.members(1).await, [vec![1, 2, 3], vec![]]);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_removes_itself_stays_out_at_its_next_start_and_can_be_added_again() {
+    let mut cluster = Cluster::founded(3).await;
+    cluster.raft(1).transfer_leadership(NodeId(1)).await.unwrap();
+    cluster.raft(1).remove(NodeId(1)).await.unwrap();
+    cluster.until(1, |status| status.is_none()).await;
+    cluster.start(1);
+    cluster.raft(1).found(ids([1, 2, 3])).await.unwrap();
+    cluster.raft(1).join().await.unwrap();
+    assert_eq!(cluster.members(1).await, [vec![2, 3], vec![]]);
+    assert_eq!(cluster.nodes[&1].groups(), []);
+    cluster.note(1, "second").await;
+    cluster.raft(1).add_voter(NodeId(1)).await.unwrap();
+    assert_eq!(cluster.words(1).await, ["first", "second"]);
+}
+
+#[tokio::test]
+async fn a_group_of_one_grows_by_joins_and_keeps_its_last_voter() {
+    let mut cluster = Cluster::of(1);
+    cluster.raft(1).found(ids([1])).await.unwrap();
+    says(cluster.raft(1).remove(NodeId(1)).await, "voter");
+    says(
+        cluster
+            .raft(1)
+            .with_timeout(BRIEFLY * 3)
+            .add_voter(NodeId(2))
+            .await,
+        "never called",
+    );
+    (2..=3).for_each(|id| cluster.start(id));
+    says(
+        cluster.nodes[&2].forget(NodeId(1)).await,
+        "remove or replace it first",
+    );
+    let (second, third) = (cluster.raft(2), cluster.raft(3));
+    assert_eq!(tokio::join!(second.join(), third.join()), (Ok(()), Ok(())));
+    cluster.stop(1);
+    cluster.note(3, "without the founder").await;
+    assert_eq!(cluster.members(2).await, [vec![1, 2, 3], vec![]]);
+}
+
+#[tokio::test]
+async fn a_dead_node_is_replaced_and_forgotten_and_stops_if_it_comes_back() {
+    let mut cluster = Cluster::founded(4).await;
+    cluster.stop(3);
+    says(
+        cluster.nodes[&4].forget(NodeId(3)).await,
+        "remove or replace it first",
+    );
+    cluster.raft(4).replace(NodeId(3), NodeId(4)).await.unwrap();
+    assert_eq!(cluster.members(1).await, [vec![1, 2, 4], vec![]]);
+    assert_eq!(cluster.words(4).await, ["first"]);
+    cluster.nodes[&4].forget(NodeId(3)).await.unwrap();
+    cluster.start(3);
+    assert!(cluster.stopped(3).await.contains("was forgotten"));
+    assert_eq!(
+        cluster.nodes[&4].peers().into_keys().collect::<Vec<_>>(),
+        ids([1, 2])
+    );
+}
