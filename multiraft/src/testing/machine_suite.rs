@@ -40,7 +40,7 @@ pub trait MachineHarness {
     fn crash(&mut self, machine: Self::Machine);
 }
 
-/// Runs every check, each with harnesses of its own.
+/// Runs every check that needs no snapshot, each with harnesses of its own. [`snapshot_suite`](super::snapshot_suite) has the rest.
 pub fn machine_suite<H: MachineHarness>(mut make: impl FnMut() -> H) {
     let [first, second] = GROUPS.map(|group| Trace::record(&mut make(), group));
     the_suite_can_see_something(&first, &second);
@@ -49,16 +49,20 @@ pub fn machine_suite<H: MachineHarness>(mut make: impl FnMut() -> H) {
     for size in [2, 7, ENTRIES] {
         batches_change_nothing(&mut make(), &first, size);
     }
-    a_group_does_not_see_another(&mut make(), [&first, &second]);
-    a_freeze_is_not_seen(&mut make(), &first);
-    a_restart_goes_on_after_what_it_kept(&mut make(), [&first, &second]);
-    what_was_never_kept_is_applied_again(&mut make(), &first);
+    checkpoints_and_crashes(&mut make, [&first, &second]);
 }
 
-const GROUPS: [GroupId; 2] = [GroupId(7), GroupId(8)];
+pub(super) fn checkpoints_and_crashes<H: MachineHarness>(make: &mut impl FnMut() -> H, traces: [&Trace; 2]) {
+    a_group_does_not_see_another(&mut make(), traces);
+    a_freeze_is_not_seen(&mut make(), traces[0]);
+    a_restart_goes_on_after_what_it_kept(&mut make(), traces);
+    what_was_never_kept_is_applied_again(&mut make(), traces[0]);
+}
+
+pub(super) const GROUPS: [GroupId; 2] = [GroupId(7), GroupId(8)];
 /// A group to which nothing is applied.
 const IDLE: GroupId = GroupId(9);
-const ENTRIES: usize = 60;
+pub(super) const ENTRIES: usize = 60;
 /// The stamp of the last entry: long after all others.
 const LATE: Stamp = Stamp(1_000_000);
 
@@ -71,9 +75,9 @@ struct View {
 }
 
 /// One group's undisturbed run.
-struct Trace {
-    group: GroupId,
-    log: Vec<Entry>,
+pub(super) struct Trace {
+    pub(super) group: GroupId,
+    pub(super) log: Vec<Entry>,
     answers: Vec<Bytes>,
     /// After so many entries; one more than there are entries.
     views: Vec<View>,
@@ -81,7 +85,7 @@ struct Trace {
 
 impl Trace {
     /// Alone in a machine, entry by entry.
-    fn record<H: MachineHarness>(harness: &mut H, group: GroupId) -> Trace {
+    pub(super) fn record<H: MachineHarness>(harness: &mut H, group: GroupId) -> Trace {
         let log = log(harness, group);
         let mut run = Run::begin(harness, &[group]);
         let mut trace = Trace {
@@ -99,8 +103,14 @@ impl Trace {
         trace
     }
 
+    /// At some time the queries find something else than at first.
+    #[cfg(feature = "node")]
+    pub(super) fn shows_changes(&self) -> bool {
+        self.views.iter().any(|view| view.now != self.views[0].now)
+    }
+
     /// The id of the entry after which so many are applied.
-    fn id(&self, applied: usize) -> EntryId {
+    pub(super) fn id(&self, applied: usize) -> EntryId {
         applied.checked_sub(1).map_or(EntryId::ZERO, |at| self.log[at].id)
     }
 }
@@ -202,25 +212,35 @@ fn what_was_never_kept_is_applied_again<H: MachineHarness>(harness: &mut H, trac
 }
 
 /// A machine at work. What it restores is checked, and every group is in one term.
-struct Run<'h, H: MachineHarness> {
-    harness: &'h mut H,
+pub(super) struct Run<'h, H: MachineHarness> {
+    pub(super) harness: &'h mut H,
     machine: Option<H::Machine>,
+    /// The last thing that the state had to survive, for who reads a failure.
+    pub(super) survived: &'static str,
 }
 
 impl<'h, H: MachineHarness> Run<'h, H> {
-    fn begin(harness: &'h mut H, groups: &[GroupId]) -> Run<'h, H> {
+    pub(super) fn begin(harness: &'h mut H, groups: &[GroupId]) -> Run<'h, H> {
+        Run::begin_with(harness, groups, ENTRIES)
+    }
+
+    /// With logs of so many entries.
+    pub(super) fn begin_with(harness: &'h mut H, groups: &[GroupId], entries: usize) -> Run<'h, H> {
         let (machine, restored) = harness.start();
         assert_eq!(restored.len(), 0, "a harness begins with nothing");
-        harness.submit(founding(harness, groups));
-        let machine = Some(machine);
-        let mut run = Run { harness, machine };
+        harness.submit(founding(harness, groups, entries));
+        let mut run = Run {
+            harness,
+            machine: Some(machine),
+            survived: "nothing but entries",
+        };
         for group in groups {
             run.open(*group, EntryId::ZERO);
         }
         run
     }
 
-    fn machine(&mut self) -> &mut H::Machine {
+    pub(super) fn machine(&mut self) -> &mut H::Machine {
         self.machine.as_mut().expect("a process runs")
     }
 
@@ -260,30 +280,37 @@ impl<'h, H: MachineHarness> Run<'h, H> {
     }
 
     /// Looks like the undisturbed run after so many entries.
-    fn check(&mut self, trace: &Trace, applied: usize) {
+    pub(super) fn check(&mut self, trace: &Trace, applied: usize) {
         let view = self.view(trace.group);
         assert_eq!(
             view, trace.views[applied],
-            "{} after {applied} entries",
-            trace.group
+            "after {}, {} is not what {applied} entries made of an undisturbed machine",
+            self.survived, trace.group
         );
     }
 
     /// Applies one batch as the undisturbed run did: same answers, same view.
-    fn follow(&mut self, trace: &Trace, from: usize, to: usize) {
+    pub(super) fn follow(&mut self, trace: &Trace, from: usize, to: usize) {
         self.check(trace, from);
         let answers = self.apply(trace.group, &trace.log[from..to]);
-        assert_eq!(answers, trace.answers[from..to], "{} from {from}", trace.group);
+        assert_eq!(
+            answers,
+            trace.answers[from..to],
+            "after {}, {} answers otherwise from entry {from} on",
+            self.survived,
+            trace.group
+        );
         self.check(trace, to);
     }
 
-    fn freeze(&mut self) -> CutId {
+    pub(super) fn freeze(&mut self) -> CutId {
         let cut = self.harness.cut();
         self.machine().freeze(cut);
+        self.survived = "a checkpoint";
         cut
     }
 
-    fn keep(&mut self, cut: CutId, applied: &[(&Trace, usize)]) {
+    pub(super) fn keep(&mut self, cut: CutId, applied: &[(&Trace, usize)]) {
         let rows = applied
             .iter()
             .map(|(trace, applied)| row(self.harness, trace.group, trace.id(*applied)));
@@ -292,29 +319,42 @@ impl<'h, H: MachineHarness> Run<'h, H> {
     }
 
     /// Dies and starts; must find each group as it was after so many entries.
-    fn restart(&mut self, kept: &[(&Trace, usize)]) {
-        let machine = self.machine.take().expect("a process runs");
-        self.harness.crash(machine);
-        let (machine, restored) = self.harness.start();
-        self.machine = Some(machine);
-        let found: Vec<_> = restored
-            .iter()
-            .map(|found| (found.group, found.restored.applied))
-            .collect();
+    pub(super) fn restart(&mut self, kept: &[(&Trace, usize)]) {
+        let found = self.start_after("a crash", H::crash);
         let expected: Vec<_> = kept
             .iter()
-            .map(|(trace, applied)| (trace.group, trace.id(*applied).index))
+            .map(|(trace, applied)| (trace.group, *applied))
             .collect();
-        assert_eq!(found, expected);
+        assert_eq!(
+            found, expected,
+            "a crash leaves the groups where their checkpoints are"
+        );
         for (trace, applied) in kept {
-            self.open(trace.group, trace.id(*applied));
-            self.check(trace, *applied);
+            self.reopen(trace, *applied);
         }
+    }
+
+    /// Ends the process in this way, and starts another: its groups, and how many entries their states are said to reflect.
+    pub(super) fn start_after(
+        &mut self,
+        what: &'static str,
+        end: fn(&mut H, H::Machine),
+    ) -> Vec<(GroupId, usize)> {
+        end(self.harness, self.machine.take().expect("a process runs"));
+        let (machine, restored) = self.harness.start();
+        (self.machine, self.survived) = (Some(machine), what);
+        let position = |found: &RestoredGroup| (found.group, found.restored.applied.0 as usize);
+        restored.iter().map(position).collect()
+    }
+
+    pub(super) fn reopen(&mut self, trace: &Trace, applied: usize) {
+        self.open(trace.group, trace.id(applied));
+        self.check(trace, applied);
     }
 }
 
-/// Births and whole logs of these groups.
-fn founding<H: MachineHarness>(harness: &H, groups: &[GroupId]) -> LogBatch {
+/// Births of these groups, and so many entries of their logs.
+fn founding<H: MachineHarness>(harness: &H, groups: &[GroupId], entries: usize) -> LogBatch {
     let births = groups.iter().map(|group| Birth {
         group: *group,
         replica: replica(*group),
@@ -332,8 +372,8 @@ fn founding<H: MachineHarness>(harness: &H, groups: &[GroupId]) -> LogBatch {
             term: Term(1),
             vote: None,
         }),
-        entries: log(harness, *group).into(),
-        commit: Index(ENTRIES as u64),
+        entries: log(harness, *group)[..entries].to_vec().into(),
+        commit: Index(entries as u64),
     });
     LogBatch {
         id: BatchId(1),
@@ -354,11 +394,11 @@ fn row<H: MachineHarness>(harness: &H, group: GroupId, applied: EntryId) -> Grou
     }
 }
 
-fn replica(group: GroupId) -> ReplicaId {
+pub(super) fn replica(group: GroupId) -> ReplicaId {
     ReplicaId(group.0 * 10)
 }
 
-fn membership(group: GroupId) -> Membership {
+pub(super) fn membership(group: GroupId) -> Membership {
     Membership::of_voters([(replica(group), NodeId(1))])
 }
 

@@ -2,13 +2,20 @@
 //! Nothing here is made for production: the disk forgets what was not synced, the network drops what it is told to.
 
 mod bulk_suite;
+#[cfg(feature = "node")]
+mod ledger;
 mod machine_suite;
 mod mem_disk;
 mod mem_links;
 mod mem_network;
 mod mem_rows;
 mod network_suite;
+#[cfg(feature = "node")]
+mod simulation;
+mod snapshot_suite;
 mod storage_suite;
+#[cfg(feature = "node")]
+mod survival_suite;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -19,5 +26,10 @@ pub use mem_disk::{MemDisk, MemStorage, SyncMode};
 pub use mem_network::{BulkFault, MemLink, MemNetwork, Receive};
 pub use mem_rows::MemRows;
 pub use network_suite::{NetworkHarness, network_suite};
+#[cfg(feature = "node")]
+pub use simulation::{Counts, Simulation};
+pub use snapshot_suite::{SnapshotHarness, snapshot_suite};
 pub use storage_suite::{StorageHarness, storage_suite};
+#[cfg(feature = "node")]
+pub use survival_suite::{rows_suite, survival_suite};
 pub use tally::Tally;

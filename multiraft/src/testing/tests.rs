@@ -3,6 +3,7 @@
 use super::*;
 use crate::bulk::{Bulk, BulkOutcome, BulkSink};
 use crate::network::RaftNetwork;
+use crate::snapshot::{SnapshotReader, SnapshotStaging};
 use crate::storage::{
     Completion, CompletionSink, CutId, GroupRow, LogBatch, RaftStorage, RestoredGroup, StagingId,
 };
@@ -10,6 +11,15 @@ use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
+
+mod survival;
+
+/// What a check that must fail said.
+pub(super) fn failure<T>(check: impl FnOnce() -> T) -> String {
+    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(check));
+    let panic = outcome.err().expect("the check finds nothing");
+    *panic.downcast().expect("it fails with words")
+}
 
 #[derive(Default)]
 struct Collected {
@@ -228,7 +238,21 @@ impl MachineHarness for TallyHarness {
     }
 }
 
+impl SnapshotHarness for TallyHarness {
+    fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
+        self.storage.snapshot(group)
+    }
+
+    fn staging(&mut self) -> Arc<dyn SnapshotStaging> {
+        Arc::new(self.disk.clone())
+    }
+
+    fn install(&mut self, batch: LogBatch) {
+        self.submit(batch);
+    }
+}
+
 #[test]
 fn the_tally_passes() {
-    machine_suite(TallyHarness::new);
+    snapshot_suite(TallyHarness::new);
 }

@@ -1,9 +1,15 @@
-//! multiraft's suite against the real store: real files, real threads.
+//! multiraft's suites against the real store: real files, real threads.
 
 use super::world::{IDENTITY, Sink, options};
-use crate::{Store, WorkerState, WorkerStorage};
-use multiraft::testing::{StorageHarness, storage_suite};
-use multiraft::{Completion, CutId, GroupId, ReplicaId, RestoredGroup, StagingId};
+use crate::{Directory, Options, Store, WorkerState, WorkerStorage};
+use bytes::Bytes;
+use multiraft::parts::{Cause, OpenStorage, Opened, Owner, Rows, Storage, Visit};
+use multiraft::testing::{StorageHarness, rows_suite, storage_suite};
+use multiraft::{
+    Completion, CompletionSink, CutId, EntryId, GroupId, ReplicaId, RestoredGroup, SnapshotStaging, StagingId,
+};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,4 +78,122 @@ fn the_store_passes_the_storage_suite() {
         directory: tempfile::tempdir().unwrap(),
         open: None,
     });
+}
+
+fn small() -> Options {
+    Options {
+        ring_bytes: 16 << 20,
+        ..Options::small(1)
+    }
+}
+
+/// Runs the suite on disks that are made of new paths.
+fn rows_suite_on<S: Storage + Clone>(disk: impl Fn(PathBuf) -> S) {
+    let root = tempfile::tempdir().expect("a directory");
+    let mut made = 0;
+    rows_suite(|| {
+        made += 1;
+        disk(root.path().join(made.to_string()))
+    });
+}
+
+#[test]
+fn state_survives_in_a_directory() {
+    rows_suite_on(|path| Directory::new(path).options(small()));
+}
+
+#[test]
+#[should_panic(expected = "after a clean stop")]
+fn rows_that_mark_positions_too_early_are_caught() {
+    rows_suite_on(HastyDisk);
+}
+
+/// The store with [`HastyRows`].
+#[derive(Clone)]
+struct HastyDisk(PathBuf);
+
+impl Storage for HastyDisk {
+    type Log = WorkerStorage;
+
+    fn open(self, _owner: Owner) -> Result<Opened<WorkerStorage>, Cause> {
+        let opened = Store::open(&self.0, IDENTITY, small())?;
+        let position = |found: &RestoredGroup| (found.group, found.restored.applied.0);
+        let rows = HastyRows {
+            state: opened.store.state(0),
+            frozen: opened.groups.iter().map(position).collect(),
+        };
+        Ok(Opened {
+            workers: vec![(opened.store.storage(0), Box::new(rows))],
+            groups: opened.groups,
+            disk: opened.file_uuid,
+            incarnation: opened.incarnation,
+            roster: Vec::new(),
+            storage: Box::new(Open(opened.store)),
+        })
+    }
+}
+
+struct Open(Store);
+
+impl OpenStorage for Open {
+    fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
+        self.0.start(sinks);
+    }
+
+    fn staging(&self) -> Arc<dyn SnapshotStaging> {
+        self.0.staging()
+    }
+
+    fn has_buried(&self, _group: GroupId) -> bool {
+        false
+    }
+
+    fn keep_roster(&self, _roster: &[u8]) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    fn close(self: Box<Self>) {
+        self.0.close();
+    }
+}
+
+/// Marks a position with every write, not only at a cut. So a clean stop writes rows out without what the machine holds in memory.
+struct HastyRows {
+    state: WorkerState,
+    /// The index of each group's last cut.
+    frozen: BTreeMap<GroupId, u64>,
+}
+
+impl Rows for HastyRows {
+    fn get(&self, group: GroupId, key: &[u8]) -> Option<Bytes> {
+        Rows::get(&self.state, group, key)
+    }
+
+    fn scan(&self, group: GroupId, start: &[u8], end: &[u8], visit: &mut Visit<'_>) {
+        Rows::scan(&self.state, group, start, end, visit);
+    }
+
+    fn put(&mut self, group: GroupId, key: &[u8], value: Bytes) {
+        Rows::put(&mut self.state, group, key, value);
+        let frozen = self.frozen.get(&group).copied().unwrap_or(0);
+        self.state.mark_applied(group, EntryId::new(1, frozen + 1));
+    }
+
+    fn delete(&mut self, group: GroupId, key: &[u8]) {
+        Rows::delete(&mut self.state, group, key);
+    }
+
+    fn freeze(&mut self, cut: CutId, applied: &[(GroupId, EntryId)]) {
+        self.frozen
+            .extend(applied.iter().map(|(group, entry)| (*group, entry.index.0)));
+        Rows::freeze(&mut self.state, cut, applied);
+    }
+
+    fn install(&mut self, group: GroupId) {
+        Rows::install(&mut self.state, group);
+    }
+
+    fn forget(&mut self, group: GroupId) {
+        Rows::forget(&mut self.state, group);
+    }
 }

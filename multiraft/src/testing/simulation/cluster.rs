@@ -1,0 +1,325 @@
+//! Three workers on one thread. Nothing turns, arrives or becomes durable until it is told to.
+
+use super::node::Node;
+use super::referee::{Referee, Watched};
+use super::{Dice, GROUP};
+use crate::node::{Adapter, Machine};
+use crate::testing::survival_suite::Program;
+use crate::testing::{MemDisk, MemRows, SyncMode};
+use crate::{
+    AnswerSink, Birth, Bulk, BulkOutcome, BulkSource, Clock, Control, EntryId, Event, Incoming, Instant,
+    Membership, NodeId, Outcome, Question, ReplicaId, RoleKind, Snapshots, Stamp, Status, Ticket,
+    WorkerOptions, wire,
+};
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+pub(super) const NODES: usize = 3;
+const MILLISECOND: u64 = 1_000_000;
+/// Time passes in steps of so many milliseconds; a group without faults gets so many steps, a minute, to do something.
+const TICK: u64 = 50;
+const PATIENCE: usize = 1200;
+
+/// Nanoseconds since the seed began.
+struct Time(u64);
+
+impl Clock for Time {
+    fn now(&self) -> Instant {
+        Instant(self.0)
+    }
+
+    fn stamp(&self) -> Stamp {
+        Stamp(1_700_000_000_000 + self.0 / MILLISECOND)
+    }
+}
+
+struct Clerk(Sender<(u64, Outcome)>);
+
+impl AnswerSink for Clerk {
+    fn answer(&self, number: u64, outcome: Outcome) {
+        let _ = self.0.send((number, outcome));
+    }
+}
+
+pub(super) struct Cluster<'a, M> {
+    pub(super) dice: Dice,
+    /// The node that nothing reaches and nothing leaves.
+    pub(super) cut_off: Option<usize>,
+    program: &'a Program<'a, Adapter<M>>,
+    referee: &'a RefCell<Referee<'a, M>>,
+    nodes: Vec<Node<'a, M>>,
+    time: Time,
+    clerk: Arc<Clerk>,
+    outcomes: Receiver<(u64, Outcome)>,
+    /// That of the last command.
+    number: u64,
+    /// Those without an outcome, by their numbers.
+    commands: BTreeMap<u64, Bytes>,
+    /// Commands and their answers.
+    pub(super) acknowledged: Vec<(Bytes, Bytes)>,
+}
+
+impl<'a, M: Machine> Cluster<'a, M> {
+    pub(super) fn new(
+        program: &'a Program<'a, Adapter<M>>,
+        referee: &'a RefCell<Referee<'a, M>>,
+        dice: Dice,
+    ) -> Self {
+        let (clerk, outcomes) = channel();
+        let mut cluster = Cluster {
+            dice,
+            cut_off: None,
+            program,
+            referee,
+            nodes: Vec::new(),
+            time: Time(0),
+            clerk: Arc::new(Clerk(clerk)),
+            outcomes,
+            number: 0,
+            commands: BTreeMap::new(),
+            acknowledged: Vec::new(),
+        };
+        let voters = (0..NODES).map(|node| (ReplicaId(id(node).0), id(node)));
+        for node in 0..NODES {
+            let started = cluster.start(node, MemDisk::new(SyncMode::Explicit));
+            started
+                .sender
+                .push(Event::Control(Control::Create(Box::new(Birth {
+                    group: GROUP,
+                    replica: ReplicaId(id(node).0),
+                    membership: Membership::of_voters(voters.clone()),
+                    base: EntryId::ZERO,
+                    descriptor: Bytes::new(),
+                    split: None,
+                }))));
+            cluster.nodes.push(started);
+        }
+        cluster.commit();
+        cluster
+    }
+
+    fn start(&mut self, node: usize, disk: MemDisk) -> Node<'a, M> {
+        let machine = Watched {
+            machine: (self.program.machine)(Box::new(MemRows::new(disk.clone()))),
+            node: id(node),
+            loaded: None,
+            referee: self.referee,
+        };
+        let mut options = WorkerOptions {
+            seed: self.dice.below(u64::MAX),
+            ..WorkerOptions::default()
+        };
+        // Little log is kept for who is away: snapshots are common.
+        options.replica.kept_bytes_max = 500 * self.dice.below(2);
+        Node::start(disk, machine, options, self.time.now())
+    }
+
+    pub(super) fn disk(&self, node: usize) -> &MemDisk {
+        &self.nodes[node].disk
+    }
+
+    /// It starts again at once, with what was durable.
+    pub(super) fn crash(&mut self, node: usize) {
+        self.referee.borrow_mut().counts.crashes += 1;
+        self.disk(node).crash();
+        self.nodes[node] = self.start(node, self.disk(node).clone());
+    }
+
+    pub(super) fn turn(&mut self, node: usize) {
+        self.time.0 += 1000;
+        let node = &mut self.nodes[node];
+        node.deadline = node.worker.turn(&mut node.inbox, &self.time).deadline;
+    }
+
+    fn is_linked(&self, from: usize, to: usize) -> bool {
+        self.cut_off != Some(from) && self.cut_off != Some(to)
+    }
+
+    pub(super) fn deliver(&self, node: usize) {
+        for outgoing in self.nodes[node].frames.try_iter() {
+            let (from, to) = (id(node), outgoing.to.0 as usize - 1);
+            if self.is_linked(node, to) {
+                // Nobody rests, joins or leaves: only messages matter.
+                let messages = wire::decode(&outgoing.frame.to_bytes())
+                    .expect("a worker's frame")
+                    .messages;
+                self.nodes[to].sender.push(Event::Messages { from, messages });
+            }
+        }
+    }
+
+    pub(super) fn lose_frames(&self, node: usize) {
+        self.nodes[node].frames.try_iter().for_each(drop);
+    }
+
+    /// All that needs no time happens, except checkpoints and snapshots.
+    pub(super) fn settle(&mut self) {
+        for _ in 0..10_000 {
+            for node in 0..NODES {
+                self.disk(node).sync();
+                self.deliver(node);
+            }
+            let now = self.time.now();
+            let has_work =
+                |node: &Node<'_, M>| !node.inbox.is_empty() || node.deadline.is_some_and(|due| due <= now);
+            let busy: Vec<usize> = (0..NODES).filter(|node| has_work(&self.nodes[*node])).collect();
+            if busy.is_empty() {
+                return;
+            }
+            busy.into_iter().for_each(|node| self.turn(node));
+        }
+        panic!("the workers never come to rest: a fault of the library");
+    }
+
+    pub(super) fn pass(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds / TICK {
+            self.time.0 += TICK * MILLISECOND;
+            self.settle();
+        }
+    }
+
+    /// The oldest snapshot that the node wants to send, if there is one. Unless `is_whole`, its stream breaks.
+    pub(super) fn carry_snapshot(&mut self, node: usize, is_whole: bool) {
+        let Ok(Bulk {
+            to,
+            header,
+            mut source,
+        }) = self.nodes[node].bulks.try_recv()
+        else {
+            return;
+        };
+        let to = to.0 as usize - 1;
+        if !self.is_linked(node, to) {
+            return source.ended(BulkOutcome::Lost("the link is cut".to_owned()));
+        }
+        let inbox = self.nodes[to].sender.clone();
+        let door = Snapshots::new(Arc::new(self.disk(to).clone()), Arc::new(move |_| inbox.clone()));
+        let incoming = door.admit(id(node), &header);
+        let outcome = incoming.and_then(|incoming| self.feed(incoming, &mut *source, is_whole));
+        source.ended(outcome.unwrap_or_else(BulkOutcome::Refused));
+    }
+
+    fn feed(
+        &mut self,
+        mut to: Incoming,
+        from: &mut dyn BulkSource,
+        is_whole: bool,
+    ) -> Result<BulkOutcome, String> {
+        while let Some(piece) = from.next()? {
+            if let Some(question) = to.take(piece)? {
+                self.answer_to(&question)?;
+                to.welcome()?;
+            } else if !is_whole {
+                return Ok(BulkOutcome::Lost("the stream broke".to_owned()));
+            }
+        }
+        self.answer_to(&to.arrive()?).map(BulkOutcome::Taken)
+    }
+
+    fn answer_to(&mut self, question: &Question) -> Result<Bytes, String> {
+        self.settle();
+        question.poll().unwrap_or_else(|| Err("no answer".to_owned()))
+    }
+
+    pub(super) fn checkpoint_and_truncate(&mut self, node: usize) {
+        // The first may have been frozen long ago.
+        for _ in 0..2 {
+            self.disk(node).want_checkpoint();
+            self.turn(node);
+            self.disk(node).commit_checkpoint();
+            self.settle();
+        }
+        let (group, index) = (GROUP, self.status(node).applied);
+        self.nodes[node]
+            .sender
+            .push(Event::Control(Control::Truncate { group, index }));
+        self.settle();
+    }
+
+    fn status(&self, node: usize) -> Status {
+        self.nodes[node]
+            .worker
+            .status(GROUP)
+            .expect("every node has a replica")
+    }
+
+    /// The next command, to a node that takes itself for the leader, or else to any.
+    pub(super) fn propose(&mut self) {
+        let first = self.dice.node();
+        let leads = |node: &usize| {
+            self.nodes[*node]
+                .worker
+                .status(GROUP)
+                .is_some_and(|it| it.role == RoleKind::Leader)
+        };
+        let node = (first..first + NODES).map(|node| node % NODES).find(leads);
+        self.number += 1 + self.dice.below(16);
+        let number = self.number;
+        let payload = (self.program.command)(number);
+        self.commands.insert(number, payload.clone());
+        let (group, sink) = (GROUP, self.clerk.clone());
+        let ticket = Ticket { sink, number };
+        self.nodes[node.unwrap_or(first)].sender.push(Event::Propose {
+            group,
+            payload,
+            ticket,
+        });
+    }
+
+    /// Proposes until a new command is acknowledged.
+    pub(super) fn commit(&mut self) {
+        let mut last = None;
+        for _ in 0..PATIENCE {
+            self.propose();
+            self.tick();
+            let mut is_done = false;
+            for (number, outcome) in self.outcomes.try_iter() {
+                let command = self.commands.remove(&number).expect("one outcome for each");
+                if let Outcome::Answered(answer) = outcome {
+                    self.acknowledged.push((command, answer));
+                    is_done |= number == self.number;
+                } else {
+                    last = Some(outcome);
+                }
+            }
+            if is_done {
+                return;
+            }
+        }
+        panic!(
+            "the group does not recover: no command is acknowledged for a minute; the last outcome is {last:?}"
+        );
+    }
+
+    /// The faults end: the group takes a command, and every replica applies all that is committed.
+    pub(super) fn recover(&mut self) {
+        self.cut_off = None;
+        self.commit();
+        for _ in 0..PATIENCE {
+            if (0..NODES).all(|node| self.status(node).applied == self.referee.borrow().committed()) {
+                return;
+            }
+            self.tick();
+        }
+        let applied: Vec<_> = (0..NODES).map(|node| self.status(node).applied.0).collect();
+        panic!(
+            "the group does not recover: a minute after the last fault, its replicas have applied {applied:?}"
+        );
+    }
+
+    /// A moment in which disks and streams do what they are asked to.
+    fn tick(&mut self) {
+        self.pass(TICK);
+        for node in 0..NODES {
+            self.disk(node).commit_checkpoint();
+            self.carry_snapshot(node, true);
+        }
+    }
+}
+
+fn id(node: usize) -> NodeId {
+    NodeId(node as u64 + 1)
+}

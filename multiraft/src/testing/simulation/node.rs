@@ -1,0 +1,79 @@
+//! A simulated node: a worker on a disk in memory, and queues of what it has sent.
+
+use super::referee::Watched;
+use crate::node::Machine;
+use crate::testing::{MemDisk, MemStorage};
+use crate::{
+    Bulk, BulkHandle, Completion, CompletionSink, Event, Inbox, InboxLimits, InboxSender, Instant, Outgoing,
+    RaftNetwork, SilentBell, Worker, WorkerOptions,
+};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+/// One life of a node.
+pub(super) struct Node<'a, M> {
+    pub(super) disk: MemDisk,
+    pub(super) worker: Worker<MemStorage, Wire, Watched<'a, M>>,
+    pub(super) inbox: Inbox,
+    pub(super) sender: InboxSender,
+    pub(super) frames: Receiver<Outgoing>,
+    pub(super) bulks: Receiver<Bulk>,
+    pub(super) deadline: Option<Instant>,
+}
+
+impl<'a, M: Machine> Node<'a, M> {
+    pub(super) fn start(
+        disk: MemDisk,
+        machine: Watched<'a, M>,
+        options: WorkerOptions,
+        now: Instant,
+    ) -> Self {
+        let (inbox, sender) = Inbox::new(InboxLimits::default(), Arc::new(SilentBell));
+        let (frames, bulks) = (channel(), channel());
+        let wire = Wire {
+            frames: frames.0,
+            bulks: bulks.0,
+            inbox: sender.clone(),
+        };
+        disk.start(vec![Arc::new(wire.clone())]);
+        let mut worker = Worker::new(disk.storage(0), wire, machine, disk.restore(), options, now);
+        worker.connect(sender.clone());
+        Node {
+            disk,
+            worker,
+            inbox,
+            sender,
+            frames: frames.1,
+            bulks: bulks.1,
+            deadline: Some(now),
+        }
+    }
+}
+
+/// Takes what a node sends, and what its disk reports.
+#[derive(Clone)]
+pub(super) struct Wire {
+    frames: Sender<Outgoing>,
+    bulks: Sender<Bulk>,
+    inbox: InboxSender,
+}
+
+impl RaftNetwork for Wire {
+    fn send(&self, outgoing: Outgoing) {
+        let _ = self.frames.send(outgoing);
+    }
+
+    fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
+        let _ = self.bulks.send(bulk);
+        BulkHandle::new(|| {})
+    }
+}
+
+impl CompletionSink for Wire {
+    fn complete(&self, mut completion: Completion) {
+        if let Completion::Durable { then_send, .. } = &mut completion {
+            then_send.drain(..).for_each(|outgoing| self.send(outgoing));
+        }
+        self.inbox.push(Event::Storage(completion));
+    }
+}

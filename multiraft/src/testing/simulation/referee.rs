@@ -1,0 +1,207 @@
+//! One undisturbed machine applies the committed log, and every replica is compared with it at every index.
+
+use super::{Counts, GROUP};
+use crate::machine::{Queried, StateMachine};
+use crate::node::{Adapter, Machine};
+use crate::storage::CutId;
+use crate::testing::survival_suite::Program;
+use crate::testing::{MemDisk, MemRows};
+use crate::types::{Entry, EntryId, GroupId, Index, NodeId, Payload, Stamp};
+use bytes::Bytes;
+use std::cell::RefCell;
+
+/// So often the log is applied anew before a difference is blamed on `save` and `load`: two orders of a `HashMap` may agree by chance.
+const REPLAYS: usize = 32;
+
+const NOT_DETERMINISTIC: &str = "The machine is not deterministic: the same commands give different results. Look for the order of a \
+    `HashMap` or `HashSet`, a static or shared variable, the system's clock, random numbers";
+const NOT_SAVED: &str = "Some state does not survive `save` and `load`. Look for a `#[serde(skip)]` field, or one that `save` or `load` \
+    leaves out";
+
+pub(super) struct Referee<'a, M> {
+    program: &'a Program<'a, Adapter<M>>,
+    undisturbed: Adapter<M>,
+    /// Each committed entry, the answer to it, and what the queries found after it.
+    log: Vec<(Entry, Bytes, Vec<Queried>)>,
+    pub(super) counts: Counts,
+}
+
+impl<'a, M: Machine> Referee<'a, M> {
+    pub(super) fn new(program: &'a Program<'a, Adapter<M>>, counts: Counts) -> Self {
+        Referee {
+            program,
+            undisturbed: fresh(program),
+            log: Vec::new(),
+            counts,
+        }
+    }
+
+    pub(super) fn committed(&self) -> Index {
+        Index(self.log.len() as u64)
+    }
+
+    /// Each of these commands has an entry of its own, with this answer.
+    pub(super) fn find_in_log(&mut self, acknowledged: &[(Bytes, Bytes)]) {
+        let mut unclaimed: Vec<_> = self.log.iter().collect();
+        for (command, answer) in acknowledged {
+            let at = unclaimed.iter().position(|(entry, given, _)| {
+                matches!(&entry.payload, Payload::Command(_, logged) if logged == command) && given == answer
+            });
+            let missing = || {
+                panic!(
+                    "{} was acknowledged and is not in the log: a fault of the library",
+                    shown(command)
+                )
+            };
+            unclaimed.remove(at.unwrap_or_else(missing));
+            self.counts.acknowledged += 1;
+        }
+    }
+
+    /// The right answer to an entry that a replica is about to apply.
+    fn answer_to(&mut self, entry: &Entry) -> Bytes {
+        if entry.id.index == self.committed().next() {
+            let answer = apply(&mut self.undisturbed, entry);
+            let found = look(&mut self.undisturbed, &self.program.queries);
+            self.log.push((entry.clone(), answer, found));
+        }
+        let (logged, answer, _) = &self.log[entry.id.index.0 as usize - 1];
+        assert!(
+            logged == entry,
+            "replicas apply different entries at {}: a fault of the library",
+            entry.id.index
+        );
+        answer.clone()
+    }
+
+    fn is_deterministic(&self) -> bool {
+        (0..REPLAYS).all(|_| {
+            let mut again = fresh(self.program);
+            self.log.iter().all(|(entry, answer, found)| {
+                apply(&mut again, entry) == *answer && look(&mut again, &self.program.queries) == *found
+            })
+        })
+    }
+}
+
+/// A replica's machine, which shows the referee all that it does.
+pub(super) struct Watched<'a, M> {
+    pub(super) machine: Adapter<M>,
+    pub(super) node: NodeId,
+    /// What its state was last loaded from.
+    pub(super) loaded: Option<&'static str>,
+    pub(super) referee: &'a RefCell<Referee<'a, M>>,
+}
+
+impl<M: Machine> Watched<'_, M> {
+    fn compare(&mut self, index: Index) {
+        self.referee.borrow_mut().counts.compared += 1;
+        let referee = self.referee.borrow();
+        let found = look(&mut self.machine, &referee.program.queries);
+        let (_, _, right) = &referee.log[index.0 as usize - 1];
+        for (number, pair) in found.iter().zip(right).enumerate() {
+            if let (Queried::Answer(found), Queried::Answer(right)) = pair
+                && found != right
+            {
+                self.differs(&format!("the result of query {number}"), index, found, right);
+            }
+        }
+    }
+
+    fn differs(&self, what: &str, index: Index, own: &[u8], right: &[u8]) -> ! {
+        let cause = match self.loaded.is_some() && self.referee.borrow().is_deterministic() {
+            true => NOT_SAVED,
+            false => NOT_DETERMINISTIC,
+        };
+        // What both begin with would only hide the difference.
+        let same = own
+            .iter()
+            .zip(right)
+            .take_while(|(own, right)| own == right)
+            .count();
+        let from = same.saturating_sub(SHOWN_BYTES / 2);
+        panic!(
+            "at index {}, {what} differs on {}, which loaded {}. {cause}.\n    replica: {}\nundisturbed: {}",
+            index.0,
+            self.node,
+            self.loaded.unwrap_or("nothing"),
+            shown(&own[from..]),
+            shown(&right[from..]),
+        )
+    }
+}
+
+impl<M: Machine> StateMachine for Watched<'_, M> {
+    fn apply(&mut self, _group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        for entry in entries {
+            let right = self.referee.borrow_mut().answer_to(entry);
+            let answer = apply(&mut self.machine, entry);
+            if answer != right {
+                self.differs("the answer", entry.id.index, &answer, &right);
+            }
+            self.compare(entry.id.index);
+            answers.push(answer);
+        }
+    }
+
+    fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
+        self.machine.query(group, query, stamp)
+    }
+
+    fn clock(&self, group: GroupId) -> Stamp {
+        self.machine.clock(group)
+    }
+
+    fn freeze(&mut self, cut: CutId) {
+        self.machine.freeze(cut);
+    }
+
+    fn descriptor(&self, group: GroupId) -> Bytes {
+        self.machine.descriptor(group)
+    }
+
+    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
+        self.machine.open(group, descriptor, applied);
+        if applied != EntryId::ZERO {
+            self.referee.borrow_mut().counts.restarts_from_checkpoint += 1;
+            self.loaded = Some("a checkpoint");
+            self.compare(applied.index);
+        }
+    }
+
+    fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
+        self.machine.install(group, descriptor, snapshot);
+        self.referee.borrow_mut().counts.snapshots_installed += 1;
+        self.loaded = Some("a snapshot");
+        self.compare(snapshot.index);
+    }
+}
+
+fn fresh<M: Machine>(program: &Program<'_, Adapter<M>>) -> Adapter<M> {
+    let mut machine = (program.machine)(Box::new(MemRows::new(MemDisk::default())));
+    machine.open(GROUP, &Bytes::new(), EntryId::ZERO);
+    machine
+}
+
+fn apply(machine: &mut impl StateMachine, entry: &Entry) -> Bytes {
+    let mut answers = Vec::new();
+    machine.apply(GROUP, std::slice::from_ref(entry), &mut answers);
+    answers.remove(0)
+}
+
+/// At the group's own clock, so that no query waits for it.
+fn look(machine: &mut impl StateMachine, queries: &[Bytes]) -> Vec<Queried> {
+    let clock = machine.clock(GROUP);
+    queries
+        .iter()
+        .map(|query| machine.query(GROUP, query, clock))
+        .collect()
+}
+
+const SHOWN_BYTES: usize = 120;
+
+fn shown(encoded: &[u8]) -> String {
+    encoded[..encoded.len().min(SHOWN_BYTES)]
+        .escape_ascii()
+        .to_string()
+}

@@ -1,0 +1,219 @@
+//! The suites' checks that state survives, for a [`Storage`] and a [`Machine`]: nobody has to write a harness for those.
+
+use super::ledger::Ledger;
+use super::machine_suite::{GROUPS, MachineHarness, Trace, checkpoints_and_crashes};
+use super::snapshot_suite::{SnapshotHarness, snapshots_and_stops};
+use crate::machine::StateMachine;
+use crate::node::{Adapter, Machine};
+use crate::parts::{OpenStorage, Owner, Rows, Storage};
+use crate::snapshot::{SnapshotReader, SnapshotStaging};
+use crate::storage::{Completion, CompletionSink, CutId, GroupRow, LogBatch, RaftStorage, RestoredGroup};
+use crate::types::{GroupId, NodeId};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+/// Panics unless the machine's state, in `self` and in rows, survives checkpoints, snapshots, clean stops and crashes on this kind of disk.
+///
+/// Each call of `new_disk` gives another, empty disk, and a clone names the same one. `command` makes a command of a number; different
+/// numbers should do different things. The `queries` together should show the whole state.
+pub fn survival_suite<S: Storage + Clone, M: Machine>(
+    mut new_disk: impl FnMut() -> S,
+    machine: impl Fn(GroupId) -> M + Send + Sync + 'static,
+    command: impl Fn(u64) -> M::Command,
+    queries: impl IntoIterator<Item = M::Query>,
+) {
+    let program = Program::typed(machine, command, queries);
+    let mut make = || OnDisk::new(new_disk(), &program);
+    let [first, second] = GROUPS.map(|group| Trace::record(&mut make(), group));
+    assert!(
+        first.shows_changes(),
+        "the queries show nothing of what the commands do"
+    );
+    checkpoints_and_crashes(&mut make, [&first, &second]);
+    snapshots_and_stops(&mut make, [&first, &second]);
+}
+
+/// [`survival_suite`] with machines of its own, for who writes a [`Storage`]: one that writes rows with every command, and one that writes
+/// none between checkpoints.
+pub fn rows_suite<S: Storage + Clone>(mut new_disk: impl FnMut() -> S) {
+    for has_rows in [true, false] {
+        survival_suite(
+            &mut new_disk,
+            move |_| Ledger::new(has_rows),
+            |number| number,
+            [()],
+        );
+    }
+}
+
+/// A state machine and what it is asked, in bytes.
+pub(super) struct Program<'a, T> {
+    pub(super) machine: Box<dyn Fn(Box<dyn Rows>) -> T + 'a>,
+    pub(super) command: Box<dyn Fn(u64) -> Bytes + 'a>,
+    pub(super) queries: Vec<Bytes>,
+}
+
+impl<'a, M: Machine> Program<'a, Adapter<M>> {
+    /// Where a node would end its process, this one panics.
+    pub(super) fn typed(
+        machine: impl Fn(GroupId) -> M + Send + Sync + 'static,
+        command: impl Fn(u64) -> M::Command + 'a,
+        queries: impl IntoIterator<Item = M::Query>,
+    ) -> Self {
+        let make = Arc::new(machine);
+        let machine = move |rows| {
+            let make = Arc::clone(&make);
+            Adapter::new(rows, move |group| make(group)).with_fatal(|words| panic!("{words}"))
+        };
+        let command =
+            move |number| Adapter::<M>::command(&command(number)).expect("a command has a byte form");
+        let query = |query| Adapter::<M>::query(&query).expect("a query has a byte form");
+        Program {
+            machine: Box::new(machine),
+            command: Box::new(command),
+            queries: queries.into_iter().map(query).collect(),
+        }
+    }
+}
+
+/// How long a disk may say nothing.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// A program on a disk, with one worker.
+pub(super) struct OnDisk<'a, S: Storage, T> {
+    process: Option<Process<S::Log>>,
+    disk: S,
+    program: &'a Program<'a, T>,
+}
+
+struct Process<L> {
+    log: L,
+    storage: Box<dyn OpenStorage>,
+    completions: Receiver<Completion>,
+}
+
+struct Queue(Sender<Completion>);
+
+impl CompletionSink for Queue {
+    fn complete(&self, completion: Completion) {
+        let _ = self.0.send(completion); // nobody listens after a crash
+    }
+}
+
+impl<'a, S: Storage, T> OnDisk<'a, S, T> {
+    pub(super) fn new(disk: S, program: &'a Program<'a, T>) -> Self {
+        OnDisk {
+            process: None,
+            disk,
+            program,
+        }
+    }
+
+    fn process(&mut self) -> &mut Process<S::Log> {
+        self.process.as_mut().expect("a process runs")
+    }
+
+    fn completion(&mut self, awaited: &str) -> Completion {
+        let process = self.process();
+        process.log.write_here();
+        let completion = process.completions.recv_timeout(DEADLINE);
+        completion.unwrap_or_else(|_| panic!("the disk never tells of {awaited}"))
+    }
+}
+
+impl<S: Storage + Clone, T: StateMachine> MachineHarness for OnDisk<'_, S, T> {
+    type Machine = T;
+
+    fn start(&mut self) -> (T, Vec<RestoredGroup>) {
+        let owner = Owner {
+            cluster: [1; 16],
+            node: NodeId(1),
+            workers: 1,
+        };
+        let opened = self.disk.clone().open(owner);
+        let mut opened = opened.unwrap_or_else(|why| panic!("the disk does not open: {why}"));
+        let (log, rows) = opened.workers.pop().expect("one worker was asked for");
+        let (storage, (sender, completions)) = (opened.storage, channel());
+        storage.start(vec![Arc::new(Queue(sender))]);
+        self.process = Some(Process {
+            log,
+            storage,
+            completions,
+        });
+        opened.groups.sort_by_key(|found| found.group);
+        ((self.program.machine)(rows), opened.groups)
+    }
+
+    fn submit(&mut self, batch: LogBatch) {
+        self.process().log.submit(batch);
+        loop {
+            match self.completion("a durable batch") {
+                Completion::Durable { .. } => return,
+                Completion::Installed { is_installed, .. } => assert!(is_installed, "the snapshot is news"),
+                _ => {}
+            }
+        }
+    }
+
+    fn descriptor(&self, group: GroupId) -> Bytes {
+        group.to_string().into()
+    }
+
+    fn command(&self, number: u64) -> Bytes {
+        (self.program.command)(number)
+    }
+
+    fn queries(&self) -> Vec<Bytes> {
+        self.program.queries.clone()
+    }
+
+    fn cut(&mut self) -> CutId {
+        self.process().log.want_checkpoint();
+        loop {
+            if let Some(cut) = self.process().log.cut_wanted() {
+                return cut;
+            }
+            self.completion("the cut that was wanted");
+        }
+    }
+
+    fn keep(&mut self, cut: CutId, rows: Vec<GroupRow>) {
+        let mut missing: Vec<_> = rows
+            .iter()
+            .map(|row| (row.group, row.life, row.applied.index))
+            .collect();
+        self.process().log.freeze(cut, rows);
+        while !missing.is_empty() {
+            if let Completion::Checkpointed { rows } = self.completion("a checkpoint of every row") {
+                missing.retain(|row| !rows.contains(row));
+            }
+        }
+    }
+
+    fn crash(&mut self, machine: T) {
+        drop(machine);
+        self.process = None;
+    }
+}
+
+impl<S: Storage + Clone, T: StateMachine> SnapshotHarness for OnDisk<'_, S, T> {
+    fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
+        self.process().log.snapshot(group)
+    }
+
+    fn staging(&mut self) -> Arc<dyn SnapshotStaging> {
+        self.process().storage.staging()
+    }
+
+    fn install(&mut self, batch: LogBatch) {
+        self.submit(batch);
+    }
+
+    fn stop(&mut self, machine: T) {
+        let Process { log, storage, .. } = self.process.take().expect("a process runs");
+        drop((machine, log));
+        storage.close();
+    }
+}
