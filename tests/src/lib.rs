@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod decoders;
+mod guide;
 pub mod history;
 pub mod ordeal;
 pub mod proxy;
