@@ -16,6 +16,7 @@ mod formation;
 mod full_disk;
 mod incidents;
 mod kill_nine;
+mod library;
 mod limits;
 mod links_through_a_proxy;
 mod native_client;
