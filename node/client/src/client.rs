@@ -4,7 +4,7 @@ use crate::dial::Dialer;
 use crate::error::{ConnectError, Error};
 use crate::limits::{
     BATCH_OPERATIONS_MAX, CLOCK_STEP_MIN_MS, CLOCKS_DIFFER_MAX, RANGE_AHEAD_MAX, REQUEST_BYTES_MAX,
-    RESEND_WAIT_MAX, RESEND_WAIT_MIN,
+    RESEND_WAIT_MAX, RESEND_WAIT_MIN, TIMEOUT_MAX,
 };
 use crate::link::{NotQueued, Outstanding, Shared, State, keep};
 use crate::protocol::{
@@ -15,9 +15,8 @@ use crate::protocol::{
 use crate::session::{Session, Wanted};
 use crate::tls::Tls;
 use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::OnceCell;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -28,7 +27,7 @@ pub struct ClientOptions {
     pub endpoints: Vec<String>,
     /// Certificates.
     pub tls: Tls,
-    /// How long a call may take.
+    /// How long a call may take; more than three hours count as three.
     pub timeout: Duration,
     /// Which endpoint is tried first; spreads several clients over the nodes.
     pub first: usize,
@@ -57,7 +56,7 @@ pub struct Client {
     shared: Arc<Shared>,
     pub(crate) timeout: Duration,
     /// None: writes are sent once. It begins with the first write.
-    session: Option<Arc<OnceCell<Session>>>,
+    session: Option<Arc<OnceLock<Session>>>,
     _task: Arc<Task>,
 }
 
@@ -136,7 +135,7 @@ impl Client {
         let task = tokio::spawn(keep(shared.clone(), dialer, link));
         let client = Client {
             shared,
-            timeout: options.timeout,
+            timeout: options.timeout.min(TIMEOUT_MAX),
             session: options.exactly_once.then(Arc::default),
             _task: Arc::new(Task(task.abort_handle())),
         };
@@ -148,7 +147,7 @@ impl Client {
     /// The same connection; calls may take this long.
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client {
-            timeout,
+            timeout: timeout.min(TIMEOUT_MAX),
             ..self.clone()
         }
     }
@@ -419,15 +418,19 @@ impl Client {
         check_size(&request)?;
         match &self.session {
             Some(session) if request.is_repeatable() => {
-                let session = session.get_or_try_init(|| self.begin_session()).await?;
-                self.call_until_answered(session, request, read).await
+                let deadline = Instant::now() + self.timeout;
+                let session = match session.get() {
+                    Some(session) => session,
+                    // Each of the first writes asks for itself: in a row, each would wait for the timeouts of those before it.
+                    None => {
+                        let clock = self.clock().await?;
+                        session.get_or_init(|| Session::begin(clock))
+                    }
+                };
+                self.call_until_answered(session, request, deadline, read).await
             }
             _ => self.exchange(request, read).await,
         }
-    }
-
-    async fn begin_session(&self) -> Result<Session, Error> {
-        self.clock().await.map(Session::begin)
     }
 
     /// What the connected node's clock says, in milliseconds since 1970.
@@ -463,9 +466,9 @@ impl Client {
         &self,
         session: &Session,
         request: Request<'_>,
+        deadline: Instant,
         read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let deadline = Instant::now() + self.timeout;
         let mut call = Call {
             timeout_ms: 0,
             request,
@@ -482,6 +485,8 @@ impl Client {
                     wanted = better.ok_or(refused)?;
                     continue;
                 }
+                // Nor can one with lower limits.
+                Err(Error::KeyTooLarge(_) | Error::ValueTooLarge(_)) if is_open => {}
                 // This attempt had no effect; what an earlier one had, only an answer can tell.
                 Err(Error::Refused(_) | Error::TimedOut | Error::CannotConnect(_)) if is_open => {}
                 answered => return answered,

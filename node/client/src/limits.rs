@@ -8,10 +8,10 @@ pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Operations in one batch, and keys with one `{tag}` in a call for several keys.
 pub const BATCH_OPERATIONS_MAX: usize = 4096;
-/// Requests that a call for several keys sends before it waits for their answers.
-pub const WAVE_REQUESTS_MAX: usize = 256;
-/// Bytes of keys and values after which it waits, too.
-pub const WAVE_BYTES_MAX: usize = 4 << 20;
+/// Requests of one call for several keys that are under way at a time.
+pub const PARTS_MAX: usize = 256;
+/// No more of them are sent while so many bytes of keys and values are.
+pub const PARTS_BYTES_MAX: usize = 4 << 20;
 /// Rows that a scan asks for at a time, unless it is told otherwise.
 pub const PAGE_ROWS: u32 = 1000;
 /// Longest time to live, in milliseconds: a thousand years.
@@ -56,6 +56,8 @@ pub const RESEND_WAIT_MAX: Duration = Duration::from_millis(200);
 pub const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(30);
 /// Where a range's clock is ahead by more, it stays refused: no answer is kept for longer than a day.
 pub const RANGE_AHEAD_MAX: Duration = Duration::from_secs(20 * 60 * 60);
+/// Longest timeout of a call. With [`RANGE_AHEAD_MAX`] it stays below the day for which answers are kept.
+pub const TIMEOUT_MAX: Duration = Duration::from_secs(3 * 60 * 60);
 /// A node's clock that says a time other than expected by so many milliseconds was set, or this machine has slept.
 pub const CLOCK_STEP_MIN_MS: u64 = 1000;
 /// Socket buffers asked for, in bytes.
@@ -65,7 +67,7 @@ pub const RECEIVE_WINDOW: u32 = 8 << 20;
 /// Bytes of requests that may be on their way from us.
 pub const SEND_WINDOW: u32 = 8 << 20;
 
-const _: () = assert!(WAVE_BYTES_MAX + REQUEST_BYTES_MAX < QUEUE_BYTES_MAX);
+const _: () = assert!(PARTS_BYTES_MAX + REQUEST_BYTES_MAX < QUEUE_BYTES_MAX);
 const _: () = assert!(OUTSTANDING_MAX < u32::MAX as usize);
 const _: () = assert!(KEEP_ALIVE.as_millis() * 3 <= IDLE_TIMEOUT.as_millis());
 const _: () = assert!(DIAL_STAGGER.as_millis() * 4 < DIAL_TIMEOUT.as_millis());

@@ -5,12 +5,12 @@
 
 use crate::client::{Client, Write, integer, keep_slice, unexpected};
 use crate::error::{Error, Incomplete};
-use crate::limits::{WAVE_BYTES_MAX, WAVE_REQUESTS_MAX};
+use crate::limits::{PARTS_BYTES_MAX, PARTS_MAX};
 use crate::pool::Pool;
 use crate::protocol::{Request, Response, Slice};
 use crate::via::Via;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ impl Client {
     }
 
     /// Writes keys; of a key that is named twice the later value stays. Keys that share a `{tag}` are written all at once or not
-    /// at all. Every other key is written by itself, in no order, whatever becomes of the others. The timeout is for the whole call.
+    /// at all. Every other key is written by itself, in no order, and may fail alone. The timeout is for the whole call.
     pub async fn put_many(&self, pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<(), Incomplete> {
         Via::from(self).put_many(pairs).await
     }
@@ -89,27 +89,32 @@ impl Via {
         Ok(counts.into_iter().map(i64::unsigned_abs).sum())
     }
 
-    /// The outcome of each part. They are sent in waves, so that a long call does not fill the queue of its connection.
+    /// The outcome of each part. Only some are under way at a time, so that a long call does not fill the queue of its connection.
     async fn each<'a, T, F: Future<Output = Result<T, Error>>>(
         &self,
         parts: &'a [Part<'a>],
         ask: impl Fn(Client, &'a [Item<'a>]) -> F,
     ) -> Vec<Result<T, Error>> {
         let begun = Instant::now();
-        let mut outcomes = Vec::with_capacity(parts.len());
-        while outcomes.len() < parts.len() {
+        let mut outcomes: Vec<_> = parts.iter().map(|_| Err(Error::TimedOut)).collect();
+        let (mut unsent, mut asked, mut bytes) = (parts.iter().enumerate(), FuturesUnordered::new(), 0);
+        loop {
             let left = self.timeout.saturating_sub(begun.elapsed());
-            if left.is_zero() {
-                break;
+            while !left.is_zero()
+                && asked.len() < PARTS_MAX
+                && bytes < PARTS_BYTES_MAX
+                && let Some((number, part)) = unsent.next()
+            {
+                bytes += bytes_of(part);
+                let answer = ask(self.client_within(part[0].key, left), part);
+                asked.push(async move { (number, answer.await) });
             }
-            let mut asked = Vec::new();
-            for part in wave(&parts[outcomes.len()..]) {
-                asked.push(ask(self.client_within(part[0].key, left), part));
-            }
-            outcomes.extend(join_all(asked).await);
+            let Some((number, outcome)) = asked.next().await else {
+                return outcomes;
+            };
+            bytes -= bytes_of(&parts[number]);
+            outcomes[number] = outcome;
         }
-        outcomes.resize_with(parts.len(), || Err(Error::TimedOut));
-        outcomes
     }
 }
 
@@ -164,17 +169,8 @@ fn cut_keys(keys: &[impl AsRef<[u8]>]) -> Vec<Part<'_>> {
     cut(keys.iter().map(|key| (key.as_ref(), &[][..])))
 }
 
-/// The first of these parts, which are sent together: one at least.
-fn wave<'p, 'a>(parts: &'p [Part<'a>]) -> &'p [Part<'a>] {
-    let (mut count, mut bytes) = (0, 0);
-    while count < parts.len().min(WAVE_REQUESTS_MAX) && bytes < WAVE_BYTES_MAX {
-        bytes += parts[count]
-            .iter()
-            .map(|item| item.key.len() + item.value.len())
-            .sum::<usize>();
-        count += 1;
-    }
-    &parts[..count]
+fn bytes_of(part: &[Item<'_>]) -> usize {
+    part.iter().map(|item| item.key.len() + item.value.len()).sum()
 }
 
 /// The answers of all parts, or the keys of those that have none.

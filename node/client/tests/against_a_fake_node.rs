@@ -234,6 +234,10 @@ impl FakeNode {
                 key: Slice(b"unknown"),
                 ..
             } => Response::Rejected(Rejection::Unknown),
+            Request::Put {
+                key: Slice(b"drop once"),
+                value: Slice(b"large"),
+            } => Response::Rejected(Rejection::ValueTooLarge(1)),
             Request::Get { key } => Response::Value(data.get(key.0).map(|v| Versioned {
                 value: Slice(v),
                 version: 1,
@@ -244,6 +248,7 @@ impl FakeNode {
             }
             Request::Delete { key } => Response::Deleted(data.remove(key.0).is_some()),
             Request::Batch { .. } => Response::Done,
+            Request::DeleteMany { .. } => Response::Integer(0),
             Request::Scan {
                 start: Slice(b"no page"),
                 ..
@@ -270,7 +275,7 @@ impl FakeNode {
 fn told_by<'a>(request: &Request<'a>) -> Option<&'a [u8]> {
     match request {
         Request::Get { key } | Request::Put { key, .. } | Request::Increment { key, .. } => Some(key.0),
-        Request::DeleteMany { .. } => Some(b"silence"),
+        Request::DeleteMany { keys } if keys[0].0.starts_with(b"{") || keys[0].0 == b"a" => Some(b"silence"),
         _ => None,
     }
 }
@@ -599,6 +604,35 @@ async fn a_call_for_several_keys_has_one_deadline_and_tells_what_was_never_sent(
         .failed;
     assert_eq!(failed[255..257], [(255, Error::Unknown), (256, Error::TimedOut)]);
     assert_eq!(failed.len(), 300);
+}
+
+#[tokio::test]
+async fn a_key_without_an_answer_holds_up_no_other() {
+    let (client, _node) = connected(&FakeNode::default()).await;
+    let others = (0..300).map(|number| format!("k{number}"));
+    let keys: Vec<String> = others.chain(["a".to_owned()]).collect();
+    assert_eq!(
+        client.delete_many(&keys).await.unwrap_err().failed,
+        [(300, Error::Unknown)]
+    );
+}
+
+#[tokio::test]
+async fn first_writes_do_not_wait_for_each_others_timeouts() {
+    let (client, node) = connected_as(&FakeNode::default(), true).await;
+    node.close(0u32.into(), b"gone");
+    let pairs: Vec<_> = (0..200).map(|key| ([key], b"v")).collect();
+    let client = client.with_timeout(Duration::from_millis(300));
+    let written = tokio::time::timeout(Duration::from_secs(20), client.put_many(&pairs)).await;
+    assert_eq!(written.unwrap().unwrap_err().failed.len(), 200);
+}
+
+#[tokio::test]
+async fn a_node_with_lower_limits_does_not_tell_that_nothing_was_done() {
+    let (client, _node) = connected_as(&FakeNode::default(), true).await;
+    client.with_timeout(Duration::MAX).put(b"k", b"v").await.unwrap();
+    let client = client.with_timeout(Duration::from_secs(2));
+    assert_eq!(client.put(b"drop once", b"large").await, Err(Error::Unknown));
 }
 
 #[tokio::test]

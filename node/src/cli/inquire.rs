@@ -1,10 +1,9 @@
 //! Puts a question to all nodes, through the one that is connected (`admin/inquiry.rs`).
 
 use super::connect::{ConnectArguments, failure, with_client};
-use super::order::is_foreign;
 use crate::admin::inquiry::{Question, Silence, Told};
 use crate::exit::{Code, Failure};
-use flotilla_client::{Client, Error};
+use flotilla_client::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -29,7 +28,7 @@ pub(super) async fn through<T: DeserializeOwned>(
     let question = serde_json::to_vec(question).expect("plain data always has a JSON form");
     match client.inquire(&question).await {
         Ok(told) => serde_json::from_slice(&told).map(understood).map_err(|_| older()),
-        Err(Error::BadRequest(why)) if is_foreign(&why) => Err(older()),
+        Err(error) if error.is_unsupported() => Err(older()),
         Err(error) => Err(failure(error)),
     }
 }

@@ -10,7 +10,6 @@ use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Command, Refused};
 use crate::options::values;
 use clap::Args;
-use flotilla_client::protocol::Malformed;
 use flotilla_client::{Client, Error};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -154,7 +153,7 @@ fn code_of(refused: &Refused) -> Code {
 /// What the connected node knows of nodes and ranges.
 pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
     let picture = client.picture().await.map_err(|error| match error {
-        Error::BadRequest(why) if is_foreign(&why) => Failure::new(
+        error if error.is_unsupported() => Failure::new(
             Code::Failed,
             "the node that answers has an older version, which moves nothing",
         )
@@ -167,15 +166,10 @@ pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
     postcard::from_bytes(&picture).map_err(|_| not_understood())
 }
 
-/// Whether a node says that it does not know the request.
-pub(super) fn is_foreign(why: &str) -> bool {
-    why == Malformed::Garbage.to_string()
-}
-
 /// The picture for commands that show it beside other things: a sentence if there is none. None: an older node has no picture.
 pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
     match tokio::time::timeout(GLANCE, client.picture()).await {
-        Ok(Err(Error::BadRequest(why))) if is_foreign(&why) => None,
+        Ok(Err(error)) if error.is_unsupported() => None,
         Ok(Ok(picture)) => postcard::from_bytes(&picture).ok().map(Ok),
         Ok(Err(Error::BadRequest(why))) => Some(Err(why)),
         Ok(Err(error)) => Some(Err(error.to_string())),

@@ -17,7 +17,7 @@ use crate::start::node::Plan;
 use crate::start::ports::{self, transport_failure};
 use crate::start::runtime::Runtime;
 use bytes::Bytes;
-use flotilla_client::protocol::{Call, Reason, Rejection, Request, Response};
+use flotilla_client::protocol::{Call, Reason, Rejection, Request, Response, Version};
 use multiraft::{NoBulk, NodeId};
 use std::collections::BTreeMap;
 use std::io;
@@ -239,19 +239,20 @@ impl ClientSink for Door {
             "it belongs to no cluster itself yet; `flotilla init` begins one there".to_owned(),
         )
         .encode();
-        let response = match Call::decode(&payload).map(|call| call.request) {
+        let version = Version::of(&payload);
+        let response = match Call::read(&payload).map(|call| call.request) {
             Ok(Request::Ping) => Response::Done,
             Ok(Request::Join { .. }) => Response::Received(later.to_vec()),
             Ok(Request::Init) => {
                 let beginner = self.beginner.clone();
                 self.runtime
-                    .spawn(async move { reply.send(beginner.begin().await.encode()) });
+                    .spawn(async move { reply.send(beginner.begin().await.encode_in(version)) });
                 return;
             }
             Ok(_) => Response::Rejected(Rejection::Refused(Reason::NoCluster)),
-            Err(malformed) => Response::Rejected(Rejection::BadRequest(malformed.to_string())),
+            Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
         };
-        reply.send(response.encode());
+        reply.send(response.encode_in(version));
     }
 }
 
