@@ -1,5 +1,6 @@
 //! The store as the disk of `multiraft::node::Builder`: a directory with the store's two files, and the node's roster in a third.
 
+use crate::error::OpenError;
 use crate::files::{Files, sync_name};
 use crate::options::{ClusterId, Identity, Options};
 use crate::state::WorkerState;
@@ -49,7 +50,17 @@ impl Storage for Directory {
             cluster: ClusterId(owner.cluster),
             node: owner.node,
         };
-        let opened = Store::open_files(&Files::in_directory(&path), identity, options)?;
+        let opened = Store::open_files(&Files::in_directory(&path), identity, options);
+        // The store's own words name options of the product.
+        let opened = opened.map_err(|error| match error {
+            OpenError::Locked(_) => format!("{} is in use by another node", path.display()).into(),
+            OpenError::NoSpace { needed, free } => format!(
+                "the log in {} needs {needed} bytes, {free} are free",
+                path.display()
+            )
+            .into(),
+            error => Cause::from(error),
+        })?;
         let (store, roster) = (opened.store, path.join(ROSTER));
         // Each worker has an equal share of what is free of the ring, and two checkpoints free half of it for certain.
         let (ring, largest) = (store.stats().ring_bytes, store.payload_bytes_max() as u64);

@@ -10,7 +10,7 @@ use thiserror::Error;
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// A write or a change of members may have taken effect, or may yet, once.
+    /// A write may have taken effect, or may yet, once.
     #[error("outcome unknown: it may or may not take effect")]
     Unknown,
     /// The time ran out; this was in the way last. Try again.

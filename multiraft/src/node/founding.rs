@@ -76,8 +76,8 @@ impl Shared {
 
     fn check_founders(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
         let banned = founders.iter().find_map(|node| self.roster.banned(*node));
-        let fault = if group.0 == 0 {
-            "groups are numbered from 1".to_owned()
+        let fault = if group.0 == 0 || founders.contains(&NodeId(0)) {
+            "groups and nodes are numbered from 1".to_owned()
         } else if !founders.contains(&self.id) {
             format!(
                 "{} is not among the founders: it joins the group instead",

@@ -8,10 +8,11 @@ use super::codec::{decode, encode_plain};
 use super::roster::Known;
 use super::routing::Pauses;
 use super::shared::Shared;
+use crate::host::Failure;
 use crate::limits::MEMBERS_MAX;
-use crate::types::{GroupId, Membership, NodeId, ReplicaId};
+use crate::types::{GroupId, Membership, NodeId, Refusal, ReplicaId};
 use bytes::Bytes;
-use raft_core::{MemberChange, RoleKind, Status};
+use raft_core::{ChangeRefused, MemberChange, RoleKind, Status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -94,10 +95,17 @@ impl Shared {
                 _ => continue,
             });
         }
-        if !changes.is_empty() {
-            raft.change_membership(changes).await?;
+        if changes.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        raft.change_membership(changes)
+            .await
+            .map_err(|failure| match failure {
+                Failure::Refused(Refusal::Change(ChangeRefused::Behind(replica))) => {
+                    Miss::Later(format!("{} has not caught up", before.nodes[&replica]))
+                }
+                failure => failure.into(),
+            })
     }
 
     /// Only a node whose disk is known becomes a member: else nobody would notice when it is emptied.
@@ -138,6 +146,9 @@ impl Shared {
             return Err(Error::Invalid(format!(
                 "{node} cannot forget itself: ask another node"
             )));
+        }
+        if !self.roster.peers().contains_key(&node) && self.roster.banned(node).is_none() {
+            return Err(Error::Invalid(format!("{node} is not known here")));
         }
         let mut obstacle = "not all nodes answered".to_owned();
         let attempts = async {

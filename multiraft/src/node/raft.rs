@@ -138,6 +138,10 @@ impl<M: Machine> Raft<M> {
                 "{old} cannot replace itself: a new disk needs a new node id"
             )));
         }
+        let Members { voters, learners, .. } = self.members().await?;
+        if !voters.contains(&old) && !learners.contains(&old) && !voters.contains(&new) {
+            return Err(Error::Invalid(format!("{old} is no member of {}", self.group)));
+        }
         self.add_learner(new).await?;
         self.change([(new, Goal::Voter), (old, Goal::Gone)]).await
     }

@@ -7,9 +7,12 @@ use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// A write is not sent again with less time left.
+const LAST_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
 /// Waits between attempts, twice as long each time.
 pub(super) struct Pauses(Duration);
@@ -41,10 +44,8 @@ pub(super) struct Journey<'a> {
 /// What is said if the time ends now.
 struct Standing {
     obstacle: String,
-    /// An attempt may have had an effect.
-    is_unsure: bool,
-    /// One is under way.
-    is_asking: bool,
+    /// A write is under way.
+    is_open: bool,
 }
 
 impl Journey<'_> {
@@ -52,32 +53,26 @@ impl Journey<'_> {
         self.shared.runs()?;
         let mut standing = Standing {
             obstacle: "no answer came: is a majority of the voters up?".to_owned(),
-            is_unsure: false,
-            is_asking: false,
+            is_open: false,
         };
-        let attempts = self.attempts(&mut standing);
-        let outcome = self.shared.background.within(timeout, attempts).await;
-        let has_effect = matches!(self.request, Request::Write(_) | Request::Change(..));
-        match outcome {
-            Some(Err(_)) | None if has_effect && (standing.is_unsure || standing.is_asking) => {
-                Err(Error::Unknown)
-            }
+        let attempts = self.attempts(timeout, &mut standing);
+        match self.shared.background.within(timeout, attempts).await {
             Some(outcome) => outcome,
+            None if standing.is_open => Err(Error::Unknown),
             None => Err(Error::Unavailable(standing.obstacle)),
         }
     }
 
-    async fn attempts(&self, standing: &mut Standing) -> Result<Bytes, Error> {
-        let mut pauses = Pauses::new();
+    async fn attempts(&self, timeout: Duration, standing: &mut Standing) -> Result<Bytes, Error> {
+        let is_write = matches!(self.request, Request::Write(_));
+        let (began, mut pauses) = (Instant::now(), Pauses::new());
         loop {
-            standing.is_asking = true;
+            standing.is_open = is_write;
             let attempt = self.attempt().await;
-            standing.is_asking = false;
+            standing.is_open = false;
             match attempt {
                 Ok(answer) => return Ok(answer),
-                Err(Miss::Failed(Error::Unknown)) if !matches!(self.request, Request::Write(_)) => {
-                    standing.is_unsure = true;
-                }
+                Err(Miss::Failed(Error::Unknown)) if !is_write => {}
                 Err(Miss::Failed(error)) => return Err(error),
                 Err(Miss::Later(why) | Miss::Unreachable(why)) => standing.obstacle = why,
                 Err(Miss::Leader(_)) => standing.obstacle = "leadership changes".to_owned(),
@@ -86,6 +81,10 @@ impl Journey<'_> {
                 }
             }
             pauses.wait(self.shared).await?;
+            // An attempt that the end of the time cuts off would turn a definite refusal into `Unknown`.
+            if is_write && began.elapsed() + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout {
+                return Err(Error::Unavailable(std::mem::take(&mut standing.obstacle)));
+            }
         }
     }
 

@@ -16,7 +16,7 @@ const GROUP: GroupId = GroupId(1);
 /// For what must come, on a machine that may be starved.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// For what must not.
-const BRIEFLY: Duration = Duration::from_millis(400);
+const BRIEFLY: Duration = Duration::from_secs(1);
 
 /// Words: their number in memory, and each in a row.
 #[derive(Default, Serialize, Deserialize)]

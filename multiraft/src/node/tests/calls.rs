@@ -51,7 +51,7 @@ async fn calls_wait_through_an_election_and_say_when_there_is_no_majority() {
     says(
         cluster
             .raft(1)
-            .with_timeout(BRIEFLY * 3)
+            .with_timeout(BRIEFLY)
             .transfer_leadership(NodeId(3))
             .await,
         "unavailable",

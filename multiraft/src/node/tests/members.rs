@@ -50,11 +50,7 @@ async fn a_group_of_one_grows_by_joins_and_keeps_its_last_voter() {
     cluster.raft(1).found(ids([1])).await.unwrap();
     says(cluster.raft(1).remove(NodeId(1)).await, "voter");
     says(
-        cluster
-            .raft(1)
-            .with_timeout(BRIEFLY * 3)
-            .add_voter(NodeId(2))
-            .await,
+        cluster.raft(1).with_timeout(BRIEFLY).add_voter(NodeId(2)).await,
         "never called",
     );
     (2..=3).for_each(|id| cluster.start(id));
@@ -77,7 +73,14 @@ async fn a_dead_node_is_replaced_and_forgotten_and_stops_if_it_comes_back() {
         cluster.nodes[&4].forget(NodeId(3)).await,
         "remove or replace it first",
     );
-    cluster.raft(4).replace(NodeId(3), NodeId(4)).await.unwrap();
+    says(cluster.nodes[&4].forget(NodeId(33)).await, "not known");
+    says(
+        cluster.raft(4).replace(NodeId(33), NodeId(4)).await,
+        "n33 is no member",
+    );
+    for _ in 0..2 {
+        cluster.raft(4).replace(NodeId(3), NodeId(4)).await.unwrap();
+    }
     assert_eq!(cluster.members(1).await, [vec![1, 2, 4], vec![]]);
     assert_eq!(cluster.words(4).await, ["first"]);
     cluster.nodes[&4].forget(NodeId(3)).await.unwrap();
