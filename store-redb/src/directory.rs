@@ -74,12 +74,13 @@ impl Storage for Directory {
                 Box::new(store.state(worker)) as Box<dyn Rows>,
             )
         };
+        let kept = read_roster(&roster, opened.groups.is_empty());
         Ok(Opened {
             workers: (0..owner.workers).map(of_worker).collect(),
             groups: opened.groups,
             disk: opened.file_uuid,
             incarnation: opened.incarnation,
-            roster: read_roster(&roster).map_err(|why| format!("{}: {why}", roster.display()))?,
+            roster: kept.map_err(|why| format!("{}: {why}", roster.display()))?,
             storage: Box::new(Open { store, roster }),
         })
     }
@@ -93,16 +94,18 @@ fn make(path: &Path) -> io::Result<()> {
     new.into_iter().try_for_each(sync_name)
 }
 
-fn read_roster(path: &Path) -> io::Result<Vec<u8>> {
+/// It is written before any group is born. A node that went on without it would let in a disk that was emptied meanwhile.
+fn read_roster(path: &Path, is_blank: bool) -> Result<Vec<u8>, Cause> {
+    const ADVICE: &str = "put it back, or let this node join as a new one. If no other node has lost its disk, an empty file does, too";
     let file = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        file => file?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound && is_blank => Vec::new(),
+        Err(error) => return Err(format!("{error}; {ADVICE}").into()),
+        Ok(file) => file,
     };
     match file.split_last_chunk() {
         Some((roster, sum)) if crc32fast::hash(roster).to_le_bytes() == *sum => Ok(roster.to_vec()),
-        _ => Err(io::Error::other(
-            "it is damaged; delete it, and start the node with the address of another one, from which it learns the rest",
-        )),
+        None if file.is_empty() => Ok(file),
+        _ => Err(format!("it is damaged; {ADVICE}").into()),
     }
 }
 

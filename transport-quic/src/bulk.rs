@@ -27,6 +27,7 @@ use crate::limits::{
     BULK_ANSWER_TIMEOUT, BULK_BURST, BULK_GOODBYE_TIMEOUT, BULK_IN_MAX, BULK_OUT_MAX, BULK_PIECES_AHEAD,
     BULK_STALL_TIMEOUT, PIECE_BYTES_MAX,
 };
+use crate::link::Greeted;
 use crate::peer::Peer;
 use crate::refusal::Code;
 use crate::transport::Shared;
@@ -196,17 +197,27 @@ async fn transfer(
     header: Bytes,
     pieces: mpsc::Receiver<Pulled>,
 ) -> BulkOutcome {
-    let connection = match dial::connect(shared, peer, Purpose::Bulk, 0).await {
+    let connection = match connect(shared, peer).await {
         Ok(greeted) => greeted.connection,
         Err(error) => {
             // There is a link, so this is no want of room, and not what others log.
-            tracing::warn!(peer = peer.id.0, reason = %error, "no connection for a bulk stream");
+            tracing::warn!(peer = peer.id.0, address = peer.address(), reason = %error, "no connection for a bulk stream");
             return BulkOutcome::NotSent(error.to_string());
         }
     };
     let outcome = talk(shared, &connection, header, pieces).await;
     connection.close(Code::Done.into(), b"the bulk stream has ended");
     outcome.unwrap_or_else(|broken| BulkOutcome::Lost(broken.to_string()))
+}
+
+/// A node that has moved is linked, for it dials. Until its new address is known here, it is found where it dialed from.
+async fn connect(shared: &Shared, peer: &Peer) -> Result<Greeted, DialError> {
+    let known = dial::connect(shared, peer, Purpose::Bulk, 0).await;
+    let (Err(_), Some(link)) = (&known, peer.link().filter(|link| link.dialer == peer.id)) else {
+        return known;
+    };
+    let seen = dial::connect_at(shared, peer, Purpose::Bulk, link.connection.remote_address()).await;
+    seen.or(known)
 }
 
 async fn talk(

@@ -215,19 +215,28 @@ pub(crate) async fn dial(shared: &Arc<Shared>, peer: &Arc<Peer>, attempt: u32) -
     Ok(())
 }
 
-/// Dials until both sides have said hello. Counts a refusal, by whichever side.
+/// Dials where the peer is known to listen.
 pub(crate) async fn connect(
     shared: &Shared,
     peer: &Peer,
     purpose: Purpose,
     attempt: u32,
 ) -> Result<Greeted, DialError> {
-    let greeted = async {
-        let address = resolve(shared, &peer.address(), attempt).await?;
-        let greeted = timeout(DIAL_TIMEOUT, greet(shared, peer, purpose, address));
-        greeted.await.map_err(|_| DialError::Timeout)?
-    };
-    greeted.await.map_err(|error| count(shared, error))
+    let address = resolve(shared, &peer.address(), attempt).await?;
+    connect_at(shared, peer, purpose, address).await
+}
+
+/// Dials until both sides have said hello. Counts a refusal, by whichever side.
+pub(crate) async fn connect_at(
+    shared: &Shared,
+    peer: &Peer,
+    purpose: Purpose,
+    address: SocketAddr,
+) -> Result<Greeted, DialError> {
+    let greeted = timeout(DIAL_TIMEOUT, greet(shared, peer, purpose, address)).await;
+    greeted
+        .unwrap_or(Err(DialError::Timeout))
+        .map_err(|error| count(shared, error))
 }
 
 fn count(shared: &Shared, error: DialError) -> DialError {

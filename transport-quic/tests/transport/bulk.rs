@@ -243,3 +243,19 @@ fn only_the_process_that_is_linked_may_send_in_bulk() {
         assert_eq!(words, "a bulk stream of a process of node 2 that is not linked");
     });
 }
+
+#[test]
+fn a_stream_finds_a_node_that_has_moved_and_dialed() {
+    run(async {
+        let ca = Ca::new();
+        let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
+        let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        two.transport
+            .set_peer(NodeId(1), nobody.local_addr().unwrap().to_string());
+        one.meet(&two);
+        within(two.transport.up(NodeId(1))).await;
+        let _taker = takes_bulk(&one);
+        let sent = outcome(send(&two, 1, 1000).1).await;
+        assert!(matches!(sent, BulkOutcome::Taken(_)), "{sent:?}");
+    });
+}

@@ -52,6 +52,7 @@ async fn run(arguments: Arguments) -> Result<(), Cause> {
     }
 
     let listener = tokio::net::TcpListener::bind(arguments.listen).await?;
+    eprintln!("serving http://{}", arguments.listen);
     tokio::select! {
         served = axum::serve(listener, http::routes(Arc::clone(&node))) => Ok(served?),
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),

@@ -198,9 +198,20 @@ fn a_lone_founder_that_lost_its_disk_hears_of_its_group_in_time() {
     cluster.start(1, &[], &["--found"]);
     cluster.start(2, &[1], &[]);
     cluster.ok(2, "PUT", "/members/2", "");
+    assert!(cluster.log(1).contains("serving"));
     cluster.wipe(1);
     cluster.start(1, &[], &["--found"]);
     cluster.ends(1, "emptied or replaced");
+    assert!(!cluster.log(1).contains("serving"), "{}", cluster.log(1));
+
+    cluster.kill(2);
+    let roster = cluster.dir.path().join("data-2/roster");
+    fs::remove_file(&roster).unwrap();
+    cluster.start(2, &[], &[]);
+    cluster.ends(2, "put it back");
+    fs::write(&roster, "").unwrap();
+    cluster.start(2, &[], &[]);
+    assert!(cluster.ok(2, "GET", "/status", "").contains("voters"));
 }
 
 #[test]
