@@ -96,7 +96,7 @@ fn make(path: &Path) -> io::Result<()> {
 
 /// It is written before any group is born. A node that went on without it would let in a disk that was emptied meanwhile.
 fn read_roster(path: &Path, is_blank: bool) -> Result<Vec<u8>, Cause> {
-    const ADVICE: &str = "put it back, or let this node join as a new one. If no other node has lost its disk, an empty file does, too";
+    const ADVICE: &str = "put back that of its last start, or let this node join as a new one. If no other node has lost its disk, an empty file does, too";
     let file = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && is_blank => Vec::new(),
         Err(error) => return Err(format!("{error}; {ADVICE}").into()),

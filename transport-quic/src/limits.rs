@@ -118,8 +118,10 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const TWIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the node with the higher id waits for the other to dial.
 pub(crate) const DIAL_GRACE: Duration = Duration::from_secs(2);
-/// A node that is dialed again and again gets the first packet of a call within this time.
-pub(crate) const CALLING_TIME: Duration = DIAL_TIMEOUT.saturating_add(DIAL_GRACE);
+/// A node that is dialed again and again has been called within this time, with a pause to spare for the handshake.
+pub(crate) const CALLING_TIME: Duration = DIAL_TIMEOUT
+    .saturating_add(DIAL_GRACE)
+    .saturating_add(BACKOFF_MAX.saturating_mul(2));
 /// How often a node of the builder's looks whether another one has told it to end.
 pub(crate) const HEED_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after the first failed dial.

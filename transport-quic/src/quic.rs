@@ -108,7 +108,7 @@ impl Network for Quic {
             credentials: self.credentials,
             incarnation: caller.incarnation,
             listen: self.listen,
-            peers: BTreeMap::new(),
+            peers: caller.peers,
             introduction: caller.introduction,
             options: self.options,
         };

@@ -3,7 +3,6 @@
 use super::adapter::{Adapter, Living, Make};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
-use super::founding::Promises;
 use super::links::Door;
 use super::metrics::Tallies;
 use super::roster::{Introduction, Roster};
@@ -22,6 +21,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 const WORKERS_MAX: usize = 256;
 
@@ -127,8 +127,9 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             node: id,
             incarnation: disk.incarnation,
             introduction: disk.roster.introduction(),
+            peers: disk.roster.peers(),
         };
-        let promises = Promises::new(network.calling_time());
+        let called_by = Instant::now() + network.calling_time();
         let network = network
             .open(caller, Arc::new(door))
             .map_err(StartError::Network)?;
@@ -150,12 +151,12 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             network,
             roster: disk.roster,
             living,
-            promises,
+            promises: Default::default(),
+            called_by,
             background,
             signals,
             check: |payload| Adapter::<M>::read_command(payload).map(drop),
         });
-        shared.spread();
         shared
             .background
             .runtime

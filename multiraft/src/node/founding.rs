@@ -1,7 +1,8 @@
 //! How a group begins, and begins only once.
 //!
 //! 1. Every node promises that the group is founded by these nodes and no others, unless it has the group already. They are asked in the
-//!    order of their ids, so of two lists one fails before anything is born. Only the founders must answer.
+//!    order of their ids, so of two lists one fails before anything is born. Only the founders must answer,
+//!    and all just after a start.
 //! 2. Every founder makes its replica; the caller last, so that after a crash it still has something to do.
 //!
 //! A node answers only one that it has admitted (`roster.rs`). So a founder whose disk was emptied gets no answer, and is told to end. A
@@ -24,25 +25,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A promise ends, so that a list with a mistake in it can be mended. Its caller acts on it for half as long.
-const PROMISE_TIME: Duration = Duration::from_secs(4);
+const PROMISE_TIME: Duration = Duration::from_secs(10);
 /// How long a node that need not answer is waited for.
 const BYSTANDER_TIME: Duration = Duration::from_millis(500);
 
 /// To whom groups are promised, and until when.
-pub(super) struct Promises {
-    given: Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>,
-    /// By then, nodes that know this one have called it.
-    called_by: Instant,
-}
-
-impl Promises {
-    pub(super) fn new(calling_time: Duration) -> Promises {
-        Promises {
-            given: Mutex::default(),
-            called_by: Instant::now() + calling_time,
-        }
-    }
-}
+pub(super) type Promises = Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>;
 
 impl Shared {
     /// False: there was nothing to do.
@@ -95,8 +83,7 @@ impl Shared {
 
     async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
         let began = Instant::now();
-        // Just after a start, a node that cannot be reached may only not be linked yet.
-        let needs_all = self.living.lock().is_empty() || began < self.promises.called_by;
+        let needs_all = self.living.lock().is_empty() || self.is_starting();
         let (promise, nothing) = (Request::Promise(group, founders.clone()), Bytes::new());
         let nodes = self.roster.peers().into_keys().chain(founders.iter().copied());
         for node in nodes.collect::<BTreeSet<_>>() {
@@ -132,17 +119,13 @@ impl Shared {
                 .ok_or(Error::Invalid(fault).into());
         }
         let now = Instant::now();
-        if founders.contains(&self.id) && self.living.lock().is_empty() && now < self.promises.called_by {
+        if founders.contains(&self.id) && self.living.lock().is_empty() && self.is_starting() {
             return Err(Miss::Later(format!(
                 "{} waits whether a node calls that knows it",
                 self.id
             )));
         }
-        let mut given = self
-            .promises
-            .given
-            .lock()
-            .expect("nothing panics while it holds them");
+        let mut given = self.promises.lock().expect("nothing panics while it holds them");
         given.retain(|_, (_, until)| *until > now);
         match given.get(&group) {
             Some((others, _)) if others != founders => Err(Miss::Later(format!(

@@ -88,7 +88,7 @@ impl Shared {
     }
 
     /// Tells the roster to the network, and to every node. Who misses it hears it when its link comes up.
-    pub(super) fn spread(&self) {
+    fn spread(&self) {
         let known = self.roster.known().clone();
         for node in &known.forgotten {
             self.network.remove_peer(*node);

@@ -170,13 +170,14 @@ impl Shared {
         Ok(())
     }
 
-    /// What a follower says; what a leader says is an error.
+    /// Why to ask again. What a leader says is an error.
     async fn who_counts_on(&self, node: NodeId) -> Result<Option<String>, Error> {
         let mut claim = None;
         for other in self.roster.peers().into_keys().chain([self.id]) {
             match self.ask(other, &Request::Release(node), &Bytes::new()).await {
                 Err(Miss::Failed(error @ Error::Invalid(_))) => return Err(error),
                 Err(Miss::Later(why)) => claim = Some(why),
+                Err(Miss::Unreachable(why)) if self.is_starting() => claim = Some(why),
                 _ => {}
             }
         }

@@ -193,7 +193,11 @@ impl<M: Machine> Raft<M> {
 
     async fn send(&self, request: Request, body: Bytes) -> Result<Bytes, Error> {
         if body.len() > BODY_BYTES_MAX {
-            return Err(too_large(body.len(), self.shared.roster.payload_bytes_max()));
+            let most = match request {
+                Request::Write(_) => self.shared.roster.payload_bytes_max(),
+                _ => BODY_BYTES_MAX,
+            };
+            return Err(too_large(body.len(), most));
         }
         let journey = Journey {
             shared: &self.shared,

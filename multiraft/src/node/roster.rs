@@ -30,13 +30,15 @@ pub(super) struct Introduction {
     pub(super) starts: Vec<(u64, u32)>,
 }
 
-/// What is kept, and passed on. The node itself is among those met.
+/// What is kept. Others learn from it who was met, the node itself included, and who is forgotten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Known {
     pub(super) met: BTreeMap<NodeId, Introduction>,
     pub(super) forgotten: BTreeSet<NodeId>,
     /// Why this disk starts no more.
     pub(super) rejected: Option<String>,
+    /// The last start in which this node met another one.
+    pub(super) last_meeting: u64,
 }
 
 /// That, and the disk which keeps it.
@@ -102,8 +104,11 @@ impl Roster {
                 storage.keep_roster(&encode_plain(&known))?;
                 return Err(why.into());
             }
+            // Starts that nobody saw must not push out the last one that somebody did.
             let recent = before.starts.len().saturating_sub(STARTS_MAX - 1);
-            own.starts.splice(..0, before.starts[recent..].iter().copied());
+            let (old, recent) = before.starts.split_at(recent);
+            let seen = old.iter().filter(|start| start.0 == known.last_meeting);
+            own.starts.splice(..0, seen.chain(recent).copied());
         }
         known.met.insert(node, own);
         storage.keep_roster(&encode_plain(&known))?;
@@ -163,7 +168,10 @@ impl Roster {
             let wrong = wrong.map(|wrong| rejection(format!("{node} {wrong}; {ADVICE}"), true));
             match self.banned(node).or(wrong) {
                 Some(rejection) => verdict = Err(rejection),
-                None => drop(known.met.insert(node, told)),
+                None => {
+                    known.met.insert(node, told);
+                    known.last_meeting = known.met[&self.node].starts.last().map_or(0, |start| start.0);
+                }
             }
         });
         verdict.and(changed.map_err(|why| rejection(why, false)))

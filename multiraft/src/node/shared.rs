@@ -14,6 +14,7 @@ use bytes::Bytes;
 use raft_core::Status;
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
 
 /// One running node, without the type of its machine.
 pub(super) struct Shared {
@@ -25,6 +26,8 @@ pub(super) struct Shared {
     pub(super) roster: Arc<Roster>,
     pub(super) living: Living,
     pub(super) promises: Promises,
+    /// By then, running nodes that know this one have called it.
+    pub(super) called_by: Instant,
     pub(super) background: Background,
     pub(super) signals: Arc<Signals>,
     /// Whether the program here can read a command.
@@ -61,6 +64,11 @@ impl Shared {
     pub(super) fn runs(&self) -> Result<(), Error> {
         let why = self.signals.ended.borrow().clone();
         why.map_or(Ok(()), |why| Err(Error::Stopped(why)))
+    }
+
+    /// Whether a node that cannot be reached may only not be linked yet.
+    pub(super) fn is_starting(&self) -> bool {
+        Instant::now() < self.called_by
     }
 
     /// Asks one node, once.

@@ -19,7 +19,7 @@ pub trait Network {
     fn peers(&self) -> BTreeMap<NodeId, String>;
     /// How long it takes at most until a running node that knows this one has called it.
     fn calling_time(&self) -> Duration;
-    /// Begins to listen. Whom to dial is told by [`OpenNetwork::set_peer`].
+    /// Begins to listen, and to keep links to the caller's peers.
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause>;
 }
 
@@ -33,6 +33,8 @@ pub struct Caller {
     pub incarnation: u64,
     /// For [`Arrivals::admit`] on every other node.
     pub introduction: Vec<u8>,
+    /// The nodes that it knows already, and where they are.
+    pub peers: BTreeMap<NodeId, String>,
 }
 
 /// Takes the answer to a call. Must not block.

@@ -637,7 +637,7 @@ async fn a_node_with_lower_limits_does_not_tell_that_nothing_was_done() {
 
 #[tokio::test]
 async fn more_is_written_at_once_than_the_queue_holds() {
-    let (client, _node) = connected(&FakeNode::default()).await;
+    let (client, _node) = connected_as(&FakeNode::default(), true).await;
     let client = client.with_timeout(Duration::from_secs(120));
     let written = tokio::spawn(async move {
         let value = vec![0; 1 << 20];

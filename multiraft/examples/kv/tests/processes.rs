@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::{TcpListener, UdpSocket};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const NODES: u64 = 4;
+/// Some tests need a call to come in time, and one takes the machine.
+static ALONE: Mutex<()> = Mutex::new(());
 
 struct Cluster {
     dir: tempfile::TempDir,
@@ -142,6 +145,7 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
 
 #[test]
 fn three_processes_outlive_kills_large_writes_and_a_lost_disk() {
+    let _alone = ALONE.lock();
     let mut cluster = Cluster::new();
     let found = |cluster: &mut Cluster, id| cluster.start(id, &[1, 2, 3], &["--found"]);
     (1..=3).for_each(|id| found(&mut cluster, id));
@@ -194,10 +198,12 @@ fn three_processes_outlive_kills_large_writes_and_a_lost_disk() {
 
 #[test]
 fn a_lone_founder_that_lost_its_disk_hears_of_its_group_in_time() {
+    let _alone = ALONE.lock();
     let mut cluster = Cluster::new();
     cluster.start(1, &[], &["--found"]);
     cluster.start(2, &[1], &[]);
     cluster.ok(2, "PUT", "/members/2", "");
+    cluster.ok(1, "GET", "/status", "");
     assert!(cluster.log(1).contains("serving"));
     cluster.wipe(1);
     cluster.start(1, &[], &["--found"]);
@@ -208,7 +214,7 @@ fn a_lone_founder_that_lost_its_disk_hears_of_its_group_in_time() {
     let roster = cluster.dir.path().join("data-2/roster");
     fs::remove_file(&roster).unwrap();
     cluster.start(2, &[], &[]);
-    cluster.ends(2, "put it back");
+    cluster.ends(2, "put back");
     fs::write(&roster, "").unwrap();
     cluster.start(2, &[], &[]);
     assert!(cluster.ok(2, "GET", "/status", "").contains("voters"));
@@ -269,4 +275,15 @@ fn wrong_files_are_told_at_the_start() {
     }
     cluster.start(2, &[], &[]);
     cluster.ends(2, "has lost its log and state");
+}
+
+#[test]
+fn a_node_that_is_not_linked_yet_forgets_nobody() {
+    let _alone = ALONE.lock();
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[], &["--found"]);
+    cluster.ok(1, "PUT", "/keys/k", "v");
+    // The higher id waits two seconds before it dials.
+    cluster.start(2, &[1], &[]);
+    assert_eq!(cluster.ask(2, "DELETE", "/nodes/1", "").0, 409);
 }

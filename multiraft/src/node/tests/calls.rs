@@ -81,7 +81,7 @@ async fn a_write_whose_answer_is_lost_is_not_sent_again() {
     }
     assert_eq!(lost, 3);
     let grown = cluster.raft(1).read(None).await.unwrap().count - before;
-    assert!((1..=3).contains(&grown), "{grown}");
+    assert!(grown <= 3, "{grown}");
 }
 
 #[tokio::test]

@@ -122,3 +122,16 @@ async fn of_two_lists_that_share_no_node_one_founds() {
     assert!(first.is_ok() != second.is_ok(), "{first:?} {second:?}");
     says(first.and(second), "exists");
 }
+
+#[tokio::test]
+async fn starts_that_nobody_sees_do_not_hide_an_older_copy() {
+    let mut cluster = Cluster::founded(3).await;
+    cluster.stop(3);
+    let old = cluster.disks[&3].copy();
+    cluster.start(3);
+    cluster.nodes.clear();
+    cluster.disks.insert(3, old);
+    (0..20).for_each(|_| cluster.start(3));
+    cluster.start(1);
+    assert!(cluster.stopped(3).await.contains("older copy"));
+}
