@@ -1,8 +1,7 @@
 //! How a group begins, and begins only once.
 //!
 //! 1. Every node promises that the group is founded by these nodes and no others, unless it has the group already. They are asked in the
-//!    order of their ids, so of two lists one fails before anything is born. Only the founders must answer,
-//!    and all just after a start.
+//!    order of their ids, so of two lists one fails before anything is born. Only the founders must answer; just after a start, all.
 //! 2. Every founder makes its replica; the caller last, so that after a crash it still has something to do.
 //!
 //! A node answers only one that it has admitted (`roster.rs`). So a founder whose disk was emptied gets no answer, and is told to end. A

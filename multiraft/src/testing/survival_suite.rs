@@ -85,6 +85,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(super) struct OnDisk<'a, S: Storage, T> {
     process: Option<Process<S::Log>>,
     disk: S,
+    /// The incarnation of the last start, and the roster that it kept.
+    last: (u64, Vec<u8>),
     program: &'a Program<'a, T>,
 }
 
@@ -107,6 +109,7 @@ impl<'a, S: Storage, T> OnDisk<'a, S, T> {
         OnDisk {
             process: None,
             disk,
+            last: (0, Vec::new()),
             program,
         }
     }
@@ -134,6 +137,13 @@ impl<S: Storage + Clone, T: StateMachine> MachineHarness for OnDisk<'_, S, T> {
         };
         let opened = self.disk.clone().open(owner);
         let mut opened = opened.unwrap_or_else(|why| panic!("the disk does not open: {why}"));
+        assert!(opened.incarnation > self.last.0, "every start is counted");
+        assert_eq!(opened.roster, self.last.1, "the roster is the one that was kept");
+        self.last = (opened.incarnation, opened.incarnation.to_string().into());
+        opened
+            .storage
+            .keep_roster(&self.last.1)
+            .expect("the roster is kept");
         let (log, rows) = opened.workers.pop().expect("one worker was asked for");
         let (storage, (sender, completions)) = (opened.storage, channel());
         storage.start(vec![Arc::new(Queue(sender))]);

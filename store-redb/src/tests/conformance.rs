@@ -117,6 +117,7 @@ impl Storage for HastyDisk {
 
     fn open(self, _owner: Owner) -> Result<Opened<WorkerStorage>, Cause> {
         let opened = Store::open(&self.0, IDENTITY, small())?;
+        let roster = self.0.with_extension("roster");
         let position = |found: &RestoredGroup| (found.group, found.restored.applied.0);
         let rows = HastyRows {
             state: opened.store.state(0),
@@ -127,13 +128,13 @@ impl Storage for HastyDisk {
             groups: opened.groups,
             disk: opened.file_uuid,
             incarnation: opened.incarnation,
-            roster: Vec::new(),
-            storage: Box::new(Open(opened.store)),
+            roster: std::fs::read(&roster).unwrap_or_default(),
+            storage: Box::new(Open(opened.store, roster)),
         })
     }
 }
 
-struct Open(Store);
+struct Open(Store, PathBuf);
 
 impl OpenStorage for Open {
     fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
@@ -148,8 +149,8 @@ impl OpenStorage for Open {
         false
     }
 
-    fn keep_roster(&self, _roster: &[u8]) -> std::io::Result<()> {
-        Ok(())
+    fn keep_roster(&self, roster: &[u8]) -> std::io::Result<()> {
+        std::fs::write(&self.1, roster)
     }
 
     fn close(self: Box<Self>) {
