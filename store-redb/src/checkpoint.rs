@@ -18,7 +18,9 @@ use crate::tables::{
 use multiraft::{Completion, CutId, EntryId, GroupId, GroupRow, Index, ReplicaId};
 use redb::{Durability, WriteTransaction};
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::ops::Range;
+use std::sync::Once;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
@@ -118,6 +120,9 @@ impl Engine {
             "the state machine of worker {worker} did not freeze the store's rows. What it keeps elsewhere is lost with the log that a \
              checkpoint cuts, so freezing them is not enough: use `multiraft::node::Machine`, which is saved and loaded"
         );
+        if let Some(group) = self.unkept(worker, &rows) {
+            warn_of_unkept(group);
+        }
         let mut cuts = lock(&self.cuts);
         assert_eq!(cuts.id, cut, "worker {worker} froze for a cut that nobody wants");
         let CutState::Wanted(frozen) = &mut cuts.state else {
@@ -131,6 +136,19 @@ impl Engine {
         frozen[worker] = Some(rows);
         drop(cuts);
         self.cut_ready.notify_one();
+    }
+
+    /// A group that has applied entries, though its worker's state machine froze nothing and marked nothing.
+    pub(crate) fn unkept(&self, worker: usize, rows: &[GroupRow]) -> Option<GroupId> {
+        if !self.memory(worker).frozen.as_ref()?.table.groups.is_empty() {
+            return None;
+        }
+        let index = lock(&self.index);
+        let has_applied = |row: &&GroupRow| {
+            let log = index.groups.get(&row.group);
+            log.is_some_and(|log| log.replica == row.replica && log.applied.index < row.applied.index)
+        };
+        rows.iter().find(has_applied).map(|row| row.group)
     }
 
     /// Writes the checkpoint for which all workers froze. False: there is none.
@@ -376,6 +394,18 @@ impl Engine {
         cuts.id.0 += 1;
         cuts.id
     }
+}
+
+/// It is no error: a program may keep its state in files of its own.
+fn warn_of_unkept(group: GroupId) {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let _ = writeln!(
+            std::io::stderr(),
+            "store-redb: a checkpoint holds nothing of what {group} has applied, and no start will apply it again. A state in memory is \
+             lost then: use `multiraft::node::Machine`. If it is kept elsewhere, say so with `WorkerState::mark_applied`"
+        );
+    });
 }
 
 impl Plan {

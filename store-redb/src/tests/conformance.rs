@@ -1,12 +1,14 @@
 //! multiraft's suites against the real store: real files, real threads.
 
+use super::node::{Node, members, replica};
 use super::world::{IDENTITY, Sink, options};
-use crate::{Directory, Options, Store, WorkerState, WorkerStorage};
+use crate::{Directory, Options, SimDisk, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
 use multiraft::parts::{Cause, OpenStorage, Opened, Owner, Rows, Storage, Visit};
 use multiraft::testing::{StorageHarness, rows_suite, storage_suite};
 use multiraft::{
-    Completion, CompletionSink, CutId, EntryId, GroupId, ReplicaId, RestoredGroup, SnapshotStaging, StagingId,
+    Completion, CompletionSink, CutId, EntryId, GroupId, GroupRow, Life, ReplicaId, RestoredGroup,
+    SnapshotStaging, StagingId,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -196,5 +198,33 @@ impl Rows for HastyRows {
 
     fn forget(&mut self, group: GroupId) {
         Rows::forget(&mut self.state, group);
+    }
+}
+
+#[test]
+fn a_checkpoint_that_holds_nothing_of_what_was_applied_is_noticed() {
+    let group = GroupId(7);
+    for is_marked in [false, true] {
+        let mut node = Node::open(&Arc::new(SimDisk::new()));
+        node.found(group, replica(group));
+        node.commit();
+        let applied = EntryId::new(1, 1);
+        if is_marked {
+            node.state.mark_applied(group, applied);
+        }
+        node.state.freeze(CutId(1));
+        let unkept = |applied| {
+            let row = GroupRow {
+                group,
+                replica: replica(group),
+                life: Life(1),
+                applied,
+                membership: members(group),
+                descriptor: Bytes::new(),
+            };
+            node.store.engine().unkept(0, &[row])
+        };
+        assert_eq!(unkept(EntryId::ZERO), None);
+        assert_eq!(unkept(applied), (!is_marked).then_some(group));
     }
 }
