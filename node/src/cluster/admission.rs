@@ -8,7 +8,7 @@
 use crate::cluster::cluster_file::{ClusterFile, Founding, Met};
 use crate::cluster::disk_history::{self, NOT_TOLD, Start, Wrong, short};
 use crate::meta::Refused;
-use crate::meta::command::PLACEMENT_RULES;
+use crate::meta::command::FENCING_RULES;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
@@ -17,7 +17,7 @@ use transport_quic::Gate;
 
 /// The newest rules by which this version applies commands. Version c145072 speaks of none: that is 1. A new form of command is used only
 /// once all nodes have its rules (`ClusterFile::use_rules`).
-pub(crate) const RULES: u16 = PLACEMENT_RULES;
+pub(crate) const RULES: u16 = FENCING_RULES;
 
 /// What a node says of itself in every hello. Fields are only ever appended, and an older version leaves the last ones out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

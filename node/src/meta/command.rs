@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 /// The rules that a node needs to apply what moves replicas (`cluster/admission.rs`).
 pub const PLACEMENT_RULES: u16 = 3;
 
+/// The rules that a node needs for fenced forwarded writes, conditional orders and the repair of a range's
+/// clock (`cluster/admission.rs`).
+pub const FENCING_RULES: u16 = 4;
+
 /// A write. Variants are only ever appended: their order is the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
