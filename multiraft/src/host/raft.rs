@@ -308,6 +308,7 @@ impl Watches {
         &self,
         number: usize,
         worker: &Worker<S, N, M>,
+        gone: &[GroupId],
     ) {
         if !self.is_watched.load(Ordering::Acquire) {
             return;
@@ -324,7 +325,8 @@ impl Watches {
         }
         senders.retain(|_, sender| !sender.is_closed());
         let fresh = fresh.extract_if(.., |group| worker.status(*group).is_some());
-        for group in fresh.chain(worker.touched().iter().copied()) {
+        // A replica that a message has ended is not among the touched ones.
+        for group in fresh.chain(worker.touched().iter().chain(gone).copied()) {
             if let Some(sender) = senders.get(&group) {
                 let status = worker.status(group);
                 sender.send_if_modified(|before| {

@@ -107,7 +107,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
             self.homes.settle(group, self.number); // before it says anything, and so before anybody answers
         }
         self.observer.on_turn(self.number, &turn, self.worker.counters());
-        self.watches.publish(self.number, &self.worker);
+        self.watches.publish(self.number, &self.worker, &turn.gone);
         std::mem::forget(panics);
         turn
     }
