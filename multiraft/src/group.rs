@@ -1,6 +1,6 @@
 //! One replica of this node, with its members (`members`) and everyone who waits for it (`waiters`).
 
-use crate::limits::STATELESS_PATIENCE;
+use crate::limits::{REMOVAL_CHECK_INTERVAL, STATELESS_PATIENCE};
 use crate::machine::StateMachine;
 use crate::members::Members;
 use crate::storage::GroupRow;
@@ -38,6 +38,8 @@ pub(crate) struct Group {
     pub(crate) campaigns: Option<ChildCampaigns>,
     /// Its own removal is applied.
     pub(crate) is_removed: bool,
+    /// When it next asks other nodes whether it was removed. `None` while it has a leader.
+    removal_check_at: Option<Instant>,
     /// A snapshot that takes log and state's place, until that is durable.
     pub(crate) installing: Option<Box<Installing>>,
 }
@@ -88,6 +90,7 @@ impl Group {
             stateless: None,
             campaigns: None,
             is_removed: false,
+            removal_check_at: None,
             installing: None,
         }
     }
@@ -158,6 +161,7 @@ impl Group {
     ) {
         if change.leader.is_some() {
             self.campaigns = None; // it may hand over from now on, and must not take that back
+            self.removal_check_at = None;
         }
         let last = self.replica.last().index;
         self.waiters.on_leadership(change, last, (now, patience), answers);
@@ -248,6 +252,21 @@ impl Group {
             true => self.members.ask_others(now),
             false => Vec::new(),
         }
+    }
+
+    /// Returns `true` if the replica should now ask nodes outside its membership whether it was removed (rule R9 of
+    /// `worker::lifecycle`). A voter notices that its leader is gone. A learner does not, so it asks whenever it
+    /// `asks_members`.
+    pub(crate) fn is_removal_check_due(&mut self, now: Instant, asks_members: bool) -> bool {
+        if self.stateless.is_some() || self.replica.leader().is_some() && !asks_members {
+            return false;
+        }
+        let next = now + REMOVAL_CHECK_INTERVAL;
+        let is_due = asks_members || *self.removal_check_at.get_or_insert(next) <= now;
+        if is_due {
+            self.removal_check_at = Some(next);
+        }
+        is_due
     }
 
     fn lonely_at(&self) -> Option<Instant> {

@@ -59,6 +59,9 @@ pub const GONE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A learner that hears nothing for this long asks whether it still is one.
 pub const LONELY_PATIENCE: Duration = Duration::from_secs(5);
 
+/// How often a replica without a leader asks nodes outside its membership whether it was removed.
+pub(crate) const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// A replica without state rests when it hears nothing for this long.
 pub const STATELESS_PATIENCE: Duration = Duration::from_secs(60);
 

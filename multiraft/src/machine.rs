@@ -1,7 +1,7 @@
 //! The contract of the replicated state machine.
 
 use crate::storage::CutId;
-use crate::types::{Entry, EntryId, GroupId, Index, Instant, Membership, Stamp, Term};
+use crate::types::{Entry, EntryId, GroupId, Index, Instant, Membership, NodeId, ReplicaId, Stamp, Term};
 use bytes::Bytes;
 
 /// What a read found.
@@ -50,6 +50,13 @@ pub trait StateMachine {
     fn split_off(&mut self) -> Vec<SplitChild> {
         Vec::new()
     }
+    /// Discards the state that the last `apply` made for `child`, a group that [`split_off`](Self::split_off) returned and
+    /// that the worker does not open. That happens if this node's replica of `child` already has a state, is installing a
+    /// snapshot, or was removed. A state that `child` had before the split must stay. Called in the turn of that `apply`,
+    /// before any `freeze`.
+    fn discard_child(&mut self, child: GroupId) {
+        let _ = child;
+    }
     /// Evaluates a read against the applied state. `stamp` is the leader's clock at the grant.
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried;
     /// The largest stamp applied in this group.
@@ -92,6 +99,15 @@ pub trait StateMachine {
     fn may_bury(&self, group: GroupId) -> bool {
         let _ = group;
         true
+    }
+    /// Returns other nodes that may host `group` now. Called every few seconds while the local `replica` has no leader.
+    ///
+    /// The worker asks these nodes whether `replica` was removed. Without them, a replica that was removed while its node
+    /// was down stays forever if all the members that it knew have left, too. A wrong node costs only a message, because
+    /// only a replica that has applied the removal answers. Must not block.
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        let _ = (group, replica);
+        Vec::new()
     }
     /// A snapshot of the group is offered whose state knows `descriptor`: does nothing that it claims belong to another group of
     /// this node, be it only one that was made without state? Asked again and again while it does.

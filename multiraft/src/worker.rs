@@ -295,6 +295,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.dispatch(event);
         }
         self.expire();
+        self.check_barred();
         self.heed_losses();
 
         self.busy.groups.sort_unstable();
@@ -700,7 +701,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.machine
             .open(id, descriptor, entry_id_at(&restored, restored.applied));
         match self.machine.is_barred(id) {
-            true => self.keep_barred(id, replica),
+            true => self.keep_barred(id, replica, &restored),
             false => self.add_replica(id, replica, restored, expected),
         }
     }
@@ -962,7 +963,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         turn.now = self.moment.now;
         turn.took = clock.now() - turn.now;
         turn.deadline = match self.busy.groups.is_empty() {
-            true => self.timers.next().into_iter().chain(self.lookout.due()).min(),
+            true => [self.timers.next(), self.lookout.due(), self.barred_check_at()]
+                .into_iter()
+                .flatten()
+                .min(),
             false => Some(self.moment.now),
         };
         turn

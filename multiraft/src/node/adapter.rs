@@ -14,7 +14,7 @@ use super::machine::{Context, Machine};
 use crate::machine::{Queried, StateMachine};
 use crate::parts::{Cause, Rows};
 use crate::storage::CutId;
-use crate::types::{Entry, EntryId, GroupId, Payload, Stamp};
+use crate::types::{Entry, EntryId, GroupId, NodeId, Payload, ReplicaId, Stamp};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,6 +56,16 @@ impl Living {
     }
 }
 
+/// The other nodes of the roster. Workers read this copy, because the roster is locked while it is written to disk.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PeerList(Arc<Mutex<Vec<NodeId>>>);
+
+impl PeerList {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<NodeId>> {
+        self.0.lock().expect("nothing panics while it holds the peers")
+    }
+}
+
 /// The [`Machine`]s of one worker's groups, as a [`StateMachine`]. The builder makes it; it is public for programs that put workers
 /// together themselves.
 pub struct Adapter<M> {
@@ -65,6 +75,7 @@ pub struct Adapter<M> {
     /// Groups that applied something since the last cut.
     changed: BTreeSet<GroupId>,
     living: Living,
+    peers: PeerList,
     fatal: fn(String) -> !,
 }
 
@@ -80,16 +91,17 @@ struct Group<M> {
 impl<M: Machine> Adapter<M> {
     /// Over one worker's rows. `make` gives a group's machine as it is before its first command.
     pub fn new(rows: Box<dyn Rows>, make: impl Fn(GroupId) -> M + Send + Sync + 'static) -> Adapter<M> {
-        Adapter::sharing(rows, Arc::new(make), Living::default())
+        Adapter::sharing(rows, Arc::new(make), Living::default(), PeerList::default())
     }
 
-    pub(super) fn sharing(rows: Box<dyn Rows>, make: Make<M>, living: Living) -> Adapter<M> {
+    pub(super) fn sharing(rows: Box<dyn Rows>, make: Make<M>, living: Living, peers: PeerList) -> Adapter<M> {
         Adapter {
             rows,
             make,
             groups: BTreeMap::new(),
             changed: BTreeSet::new(),
             living,
+            peers,
             fatal: exit,
         }
     }
@@ -274,6 +286,10 @@ impl<M: Machine> StateMachine for Adapter<M> {
 
     fn may_create(&self, _group: GroupId, _descriptor: &Bytes) -> bool {
         true
+    }
+
+    fn possible_hosts(&self, _group: GroupId, _replica: ReplicaId) -> Vec<NodeId> {
+        self.peers.lock().clone()
     }
 
     fn forget(&mut self, group: GroupId) {

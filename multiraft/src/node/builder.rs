@@ -1,6 +1,6 @@
 //! Puts a node together from its parts, in the one order that works.
 
-use super::adapter::{Adapter, Living, Make};
+use super::adapter::{Adapter, Living, Make, PeerList};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
 use super::links::Door;
@@ -110,8 +110,8 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         let (id, network, options) = (self.id, self.network, self.options);
         options.check(id)?;
         let background = Background::start().map_err(StartError::Thread)?;
-        let living = Living::default();
-        let adapter = |rows| Adapter::sharing(rows, Arc::clone(&self.make), living.clone());
+        let (living, peers) = (Living::default(), PeerList::default());
+        let adapter = |rows| Adapter::sharing(rows, Arc::clone(&self.make), living.clone(), peers.clone());
         let disk = Disk::open(id, options.workers, self.storage, &network, adapter)?;
 
         let intake = Intake::new(options.workers, InboxLimits::default());
@@ -151,6 +151,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             network,
             roster: disk.roster,
             living,
+            peers,
             promises: Default::default(),
             called_by,
             background,

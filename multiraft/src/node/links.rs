@@ -94,7 +94,9 @@ impl Shared {
             self.network.remove_peer(*node);
         }
         let call = pack(&Request::Learn(known), &[]);
-        for (node, address) in self.roster.peers() {
+        let peers = self.roster.peers();
+        *self.peers.lock() = peers.keys().copied().collect();
+        for (node, address) in peers {
             self.network.set_peer(node, &address);
             self.network.call(node, call.clone(), Box::new(drop));
         }

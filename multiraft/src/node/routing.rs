@@ -5,6 +5,7 @@ use super::calls::{Attempt, Miss, Request};
 use super::shared::Shared;
 use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
+use raft_core::Status;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -68,7 +69,7 @@ impl Journey<'_> {
         let (began, mut pauses) = (Instant::now(), Pauses::new());
         loop {
             standing.is_open = is_write;
-            let attempt = self.attempt().await;
+            let attempt = self.attempt(began.elapsed()).await;
             standing.is_open = false;
             match attempt {
                 Ok(answer) => return Ok(answer),
@@ -89,10 +90,37 @@ impl Journey<'_> {
     }
 
     /// Here first: a replica knows its leader better than any cache.
-    async fn attempt(&self) -> Attempt {
-        match self.shared.ask(self.shared.id, &self.request, &self.body).await {
+    async fn attempt(&self, waited: Duration) -> Attempt {
+        let shared = self.shared;
+        let attempt = match shared.ask(shared.id, &self.request, &self.body).await {
             Err(Miss::Leader(leader)) => self.ask_leader(leader).await,
-            Err(Miss::NoReplica) => self.ask_around().await,
+            Err(Miss::NoReplica) => return self.ask_around(&[]).await,
+            attempt => attempt,
+        };
+        match attempt {
+            Err(miss) if waited > shared.options.raft.election_timeout_max => {
+                self.ask_non_members(miss).await
+            }
+            attempt => attempt,
+        }
+    }
+
+    /// Asks the nodes outside the local replica's membership, if `miss` shows that this replica knows no working leader.
+    /// It may have been removed without learning of it. Returns `miss` if no other node hosts the group.
+    ///
+    /// The members are not asked, because one of them is probably down, and a write that is sent there ends as `Unknown`.
+    async fn ask_non_members(&self, miss: Miss) -> Attempt {
+        if matches!(miss, Miss::Failed(_) | Miss::Leader(_)) {
+            return Err(miss);
+        }
+        let status = self.shared.status(self.group).await;
+        let is_lost = |status: &Status| status.leader.is_none() || !matches!(miss, Miss::Later(_));
+        let Some(status) = status.filter(is_lost) else {
+            return Err(miss);
+        };
+        let members: Vec<NodeId> = status.membership.nodes.into_values().collect();
+        match self.ask_around(&members).await {
+            Err(Miss::NoReplica | Miss::Unreachable(_)) => Err(miss),
             attempt => attempt,
         }
     }
@@ -120,9 +148,10 @@ impl Journey<'_> {
         }
     }
 
-    /// Every other node in turn, from the guide on, until one takes it.
-    async fn ask_around(&self) -> Attempt {
+    /// Asks every other node except the `skipped` ones in turn, from the guide on, until one takes the request.
+    async fn ask_around(&self, skipped: &[NodeId]) -> Attempt {
         let mut nodes: Vec<NodeId> = self.shared.roster.peers().into_keys().collect();
+        nodes.retain(|node| !skipped.contains(node));
         let first = nodes.partition_point(|node| node.0 < self.guide.load(Ordering::Relaxed));
         nodes.rotate_left(first);
         let mut miss = Miss::NoReplica;

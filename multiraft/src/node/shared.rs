@@ -1,7 +1,7 @@
 //! What a node's handles share, and how it answers a request: its own, or another node's.
 
 use super::Error;
-use super::adapter::Living;
+use super::adapter::{Living, PeerList};
 use super::background::Background;
 use super::builder::Options;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
@@ -25,6 +25,7 @@ pub(super) struct Shared {
     pub(super) network: Arc<dyn OpenNetwork>,
     pub(super) roster: Arc<Roster>,
     pub(super) living: Living,
+    pub(super) peers: PeerList,
     pub(super) promises: Promises,
     /// By then, running nodes that know this one have called it.
     pub(super) called_by: Instant,

@@ -18,6 +18,8 @@ pub struct Tally {
     inherited: BTreeMap<GroupId, Sum>,
     split_off: Vec<SplitChild>,
     is_closed: bool,
+    /// The result of `possible_hosts`.
+    pub(crate) hosts: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +40,7 @@ impl Tally {
             inherited: BTreeMap::new(),
             split_off: Vec::new(),
             is_closed: false,
+            hosts: Vec::new(),
         }
     }
 
@@ -62,6 +65,12 @@ impl Tally {
     /// Reads an answer.
     pub fn number(answer: &Bytes) -> u64 {
         number(answer)
+    }
+
+    /// Returns `true` if a split made a state for `child` that was neither opened nor discarded.
+    #[cfg(test)]
+    pub(crate) fn has_unopened(&self, child: GroupId) -> bool {
+        self.inherited.contains_key(&child)
     }
 
     /// The group's sum.
@@ -95,6 +104,10 @@ impl StateMachine for Tally {
         std::mem::take(&mut self.split_off)
     }
 
+    fn discard_child(&mut self, child: GroupId) {
+        self.inherited.remove(&child);
+    }
+
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
         let sum = &self.groups[&group];
         match &query[..] {
@@ -124,6 +137,10 @@ impl StateMachine for Tally {
 
     fn may_bury(&self, _group: GroupId) -> bool {
         !self.is_closed
+    }
+
+    fn possible_hosts(&self, _group: GroupId, _replica: ReplicaId) -> Vec<NodeId> {
+        self.hosts.clone()
     }
 
     fn bar(&mut self, group: GroupId, applied: EntryId) {

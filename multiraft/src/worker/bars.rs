@@ -7,18 +7,25 @@
 //!   once, makes that durable together with the position it belongs to. Before that a crash forgets it, and the next
 //!   comparison finds the same again.
 //! * **X3, the way out** is the end of every replica: when it is removed from its group, whoever applied that tells it so, and
-//!   another one with a higher id may take its place (`worker::lifecycle`, R1 and R5).
+//!   another one with a higher id may take its place (`worker::lifecycle`, R1 and R5). In case that message is lost, it asks
+//!   now and then whether it was removed (R9).
 
 use super::Worker;
+use super::lifecycle::removal_check;
+use crate::limits::REMOVAL_CHECK_INTERVAL;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::storage::{GroupRow, RaftStorage};
-use crate::types::{GroupId, ReplicaId};
+use crate::types::{EntryId, GroupId, Index, Instant, ReplicaId};
+use crate::wire::ORDINAL_MAX;
+use raft_core::Restored;
 
 /// A member that does nothing.
 #[derive(Debug)]
 pub(super) struct Barred {
     pub(super) replica: ReplicaId,
+    /// An entry that is not before the one that added the replica. See `Group::horizon`.
+    horizon: EntryId,
     /// What the next checkpoint must say about it.
     pub(super) row: Option<GroupRow>,
 }
@@ -34,16 +41,57 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.break_off(barred.replica());
         self.machine.bar(id, barred.applied);
         let row = Some(barred.row(id, self.machine.descriptor(id)));
-        let replica = barred.id;
-        self.lifecycle.barred.insert(id, Barred { replica, row });
+        let (replica, horizon) = (barred.id, barred.horizon());
+        self.lifecycle.barred.insert(
+            id,
+            Barred {
+                replica,
+                horizon,
+                row,
+            },
+        );
         self.turn.gone.push(id);
         self.storage.want_checkpoint();
     }
 
     /// A restart found it so.
-    pub(super) fn keep_barred(&mut self, id: GroupId, replica: ReplicaId) {
+    pub(super) fn keep_barred(&mut self, id: GroupId, replica: ReplicaId, restored: &Restored) {
+        let horizon = match super::was_member(restored, replica) {
+            true => super::entry_id_at(restored, restored.applied),
+            false => EntryId {
+                term: restored.hard_state.term,
+                index: Index(ORDINAL_MAX),
+            },
+        };
         let row = None;
-        self.lifecycle.barred.insert(id, Barred { replica, row });
+        self.lifecycle.barred.insert(
+            id,
+            Barred {
+                replica,
+                horizon,
+                row,
+            },
+        );
+    }
+
+    /// Returns when the barred replicas next ask whether they were removed, or `None` if there are none.
+    pub(super) fn barred_check_at(&self) -> Option<Instant> {
+        (!self.lifecycle.barred.is_empty()).then_some(self.lifecycle.barred_check_at)
+    }
+
+    /// Asks other nodes whether the barred replicas were removed, if that is due.
+    pub(super) fn check_barred(&mut self) {
+        let now = self.moment.now;
+        if self.barred_check_at().is_none_or(|at| now < at) {
+            return;
+        }
+        self.lifecycle.barred_check_at = now + REMOVAL_CHECK_INTERVAL;
+        for (group, barred) in &self.lifecycle.barred {
+            let notice = removal_check(*group, barred.replica, barred.horizon);
+            for host in self.machine.possible_hosts(*group, barred.replica) {
+                self.sends.notify(host, &notice);
+            }
+        }
     }
 
     /// This replica is here, and barred.

@@ -37,9 +37,12 @@
 //!   on another worker.
 //! * **R8, leaders ask.** A replica that left the group, and was not heard to be absent, is told `Gone` by the leader, again and
 //!   again, ever more rarely, [`GONE_ASKS_MAX`] times. The list of them is in the memory of every replica that applied the
-//!   removal, so a new leader goes on with it. If all of these restart meanwhile, it is lost. Only disk space depends on it: a
+//!   removal, so a new leader goes on with it. If all of these restart meanwhile, it is lost. Then a
 //!   voter that comes back asks for votes and hears `Gone` by R6, and a learner that hears nobody says `Ask`, as does a replica
 //!   that does not know yet that it is a learner.
+//! * **R9, other nodes are asked, too.** All the members that a removed replica knew may have left since. Their tombstones say
+//!   nothing about the replica, so a replica without a leader also sends `Ask` to the nodes that [`StateMachine::possible_hosts`]
+//!   returns. They answer by R6. A barred replica does the same.
 //!
 //! [`GONE_ASKS_MAX`]: crate::limits::GONE_ASKS_MAX
 
@@ -69,6 +72,8 @@ pub(super) struct Lifecycle {
     leaving: BTreeMap<GroupId, Leaving>,
     /// They are members and do nothing: see `worker::bars`.
     pub(super) barred: BTreeMap<GroupId, Barred>,
+    /// When the barred replicas next ask whether they were removed.
+    pub(super) barred_check_at: Instant,
     /// Found by a restart, and kept back until their parents' replays make their states.
     pub(super) held_back: BTreeMap<GroupId, HeldBack>,
 }
@@ -381,7 +386,17 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             };
             self.sends.notify(node, &notice);
         }
-        for (to, node) in group.ask_around(now) {
+        let members = group.ask_around(now);
+        if group.is_removal_check_due(now, !members.is_empty()) {
+            let mut hosts = self.machine.possible_hosts(id, from);
+            let known = &group.members.applied().nodes;
+            hosts.retain(|host| !known.values().any(|node| node == host)); // those are asked anyway
+            let notice = removal_check(id, from, group.horizon());
+            for host in hosts {
+                self.sends.notify(host, &notice);
+            }
+        }
+        for (to, node) in members {
             let last = group.horizon();
             let saying = Saying::Ask { last };
             let notice = Notice {
@@ -552,6 +567,17 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn tell_absent(&mut self, node: NodeId, notice: &Notice) {
         let lowest = self.lowest(notice.group, notice.to);
         self.sends.notify(node, &absent(notice, lowest));
+    }
+}
+
+/// Returns the notice with which `replica` asks a node outside its membership whether it was removed (R9). The ID of that
+/// node's replica is not known, and the receiver of an `Ask` ignores it.
+pub(super) fn removal_check(group: GroupId, replica: ReplicaId, last: EntryId) -> Notice {
+    Notice {
+        group,
+        from: replica,
+        to: replica,
+        saying: Saying::Ask { last },
     }
 }
 

@@ -9,6 +9,10 @@
 //! * **B3, a leader at once.** Nobody leads a newborn group. The node that leads its parent campaigns at once. It also tells the
 //!   parent's followers at once that the split is committed. A node that has not applied the split has no such group yet, and drops
 //!   a request for its vote. So the campaign is repeated, ever more rarely, until election timeouts take over.
+//! * **B4, the worker decides.** The state machine makes a child's state before the worker decides whether the child is created. The
+//!   store cannot make that decision, because it learns of a snapshot, a tombstone or a newer replica of the child only when they are
+//!   durable. So if the worker does not create the child, it has the state discarded ([`StateMachine::discard_child`]). Otherwise the
+//!   next checkpoint would hold a state that belongs to no replica.
 
 use super::{Worker, touch};
 use crate::limits::{CHILD_CAMPAIGN_INTERVAL, CHILD_CAMPAIGNS_MAX};
@@ -75,6 +79,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.create(birth);
                 self.turn.born.push(group);
                 self.campaign_for_child(parent, group);
+            } else {
+                self.machine.discard_child(group);
             }
         }
         if !self.batch.births.is_empty() {

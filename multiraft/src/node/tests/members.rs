@@ -91,3 +91,41 @@ async fn a_dead_node_is_replaced_and_forgotten_and_stops_if_it_comes_back() {
         ids([1, 2])
     );
 }
+
+/// Replaces node 3 while it is down, and then all the members that it knew. The group ends up on node 4.
+async fn left_behind(is_learner: bool) -> Cluster {
+    let mut cluster = Cluster::founded(4).await;
+    if is_learner {
+        cluster.raft(1).demote(NodeId(3)).await.unwrap();
+        let is_demoted =
+            |status: &Status| status.membership.learners.len() == 1 && !status.membership.is_joint();
+        cluster.until(3, |status| status.is_some_and(is_demoted)).await;
+    }
+    assert_eq!(cluster.words(3).await, ["first"]);
+    cluster.stop(3);
+    cluster.raft(1).remove(NodeId(3)).await.unwrap();
+    // Node 4 gets a snapshot from after the removal, so it never sees node 3 leave.
+    for id in [1, 2] {
+        cluster.raft(id).compact().await.unwrap();
+    }
+    cluster.raft(4).join().await.unwrap();
+    for id in [1, 2] {
+        cluster.raft(4).remove(NodeId(id)).await.unwrap();
+        cluster.until(id, |status| status.is_none()).await;
+    }
+    cluster.start(4);
+    cluster.start(3);
+    cluster
+}
+
+#[tokio::test]
+async fn a_replica_that_was_removed_while_all_members_changed_ends_and_hides_nothing() {
+    let check = async |is_learner| {
+        let cluster = left_behind(is_learner).await;
+        cluster.note(3, "second").await;
+        cluster.until(3, |status| status.is_none()).await;
+        cluster.nodes[&4].forget(NodeId(1)).await.unwrap();
+        assert_eq!(cluster.members(3).await, [vec![4], vec![]]);
+    };
+    tokio::join!(check(false), check(true));
+}

@@ -537,3 +537,65 @@ fn a_disk_that_hangs_keeps_nobody_awake() {
     trio.pass(STATELESS_PATIENCE);
     assert_eq!(trio.lives(2), None);
 }
+
+/// Removes node 3's replica while that node is cut off, and moves the group from node 1, the only other member that it
+/// knew, to node 2. Node 2 does not remember the removal.
+fn left_behind(is_voter: bool, is_barred: bool) -> Trio {
+    let mut trio = grown();
+    trio.order(&[MemberChange::Remove(id(2))]);
+    trio.pass(Duration::from_secs(1));
+    if is_voter {
+        trio.order(&[MemberChange::Promote(id(3))]);
+        trio.pass(Duration::from_secs(1));
+    }
+    if is_barred {
+        trio.nodes[2].sender.push(Event::Control(Control::Bar(GROUP)));
+        trio.turn(2);
+        assert!(trio.nodes[2].disk.commit_checkpoint());
+        trio.crash(2);
+    }
+    trio.cut_off = vec![2];
+    // The group as it is after these changes: on node 2 alone, with a log that has moved on.
+    let replica = ReplicaId(id(3).0 + 10);
+    let moved = Birth {
+        replica,
+        membership: Membership::of_voters([(replica, NodeId(2))]),
+        base: EntryId::new(5, 100),
+        ..birth(GROUP, 1)
+    };
+    let (group, lowest) = (GROUP, replica);
+    trio.nodes[0]
+        .sender
+        .push(Event::Control(Control::Remove { group, lowest }));
+    trio.nodes[1]
+        .sender
+        .push(Event::Control(Control::Create(Box::new(moved))));
+    trio.pass(Duration::from_secs(1));
+    assert_eq!([trio.lives(0), trio.lives(1)], [None, Some(replica)]);
+    trio.cut_off.clear();
+    trio
+}
+
+#[test]
+fn r9_a_removed_replica_whose_members_all_left_ends_when_it_asks_other_nodes() {
+    for (is_voter, is_barred) in [(true, false), (false, false), (true, true)] {
+        let mut trio = left_behind(is_voter, is_barred);
+        trio.pass(Duration::from_secs(12));
+        assert!(!trio.nodes[2].disk.restore().is_empty(), "node 1 cannot tell");
+        trio.nodes[2].worker.machine.hosts = vec![NodeId(2)];
+        trio.pass(Duration::from_secs(6));
+        trio.assert_ended(id(3));
+    }
+}
+
+#[test]
+fn r9_a_member_that_asks_other_nodes_stays() {
+    let mut trio = Trio::led_by_first(1);
+    trio.propose(0, GROUP, Tally::add(1));
+    trio.settle();
+    trio.nodes[2].worker.machine.hosts = vec![NodeId(1), NodeId(2)];
+    trio.nodes[2].sender.push(Event::Control(Control::Bar(GROUP)));
+    trio.pass(Duration::from_secs(10));
+    assert!(trio.counters(1).notices_in >= 4, "it has asked");
+    assert!(!trio.nodes[2].disk.restore().is_empty());
+}

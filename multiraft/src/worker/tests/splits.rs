@@ -199,6 +199,7 @@ fn no_child_is_born_where_its_replica_is_installing_its_first_snapshot() {
     trio.deaf = None;
     trio.pass(Duration::from_millis(200));
     assert_eq!(trio.nodes[2].worker.machine().sum(GROUP), 20, "it has split");
+    assert!(!trio.nodes[2].worker.machine().has_unopened(CHILD));
     trio.hanging.clear();
     trio.settle_with(stream);
     trio.pass(Duration::from_secs(1));
@@ -232,4 +233,39 @@ fn who_is_told_to_go_while_a_child_needs_its_replay_goes_after_the_next_checkpoi
         "nobody said it again"
     );
     assert!(trio.lives_on(2));
+}
+
+#[test]
+fn b4_a_childs_state_is_discarded_if_its_tombstone_or_a_newer_replica_is_not_durable_yet() {
+    let contact = Saying::Contact {
+        descriptor: Bytes::new(),
+    };
+    for (to, saying) in [(73, Saying::Gone), (99, contact)] {
+        let mut trio = rich();
+        trio.split(0);
+        trio.turn(0);
+        trio.deliver(0);
+        trio.turn(2);
+        trio.nodes[2].disk.sync();
+        trio.hanging = vec![2];
+        let notice = Notice {
+            group: CHILD,
+            from: ReplicaId(71),
+            to: ReplicaId(to),
+            saying,
+        };
+        trio.nodes[2].sender.push(Event::Notices {
+            from: NodeId(1),
+            notices: vec![notice],
+        });
+        trio.pass(Duration::from_millis(200));
+        let worker = &trio.nodes[2].worker;
+        assert_eq!(worker.machine().sum(GROUP), 20, "it has split");
+        assert!(
+            worker
+                .status(CHILD)
+                .is_none_or(|status| status.id == ReplicaId(99))
+        );
+        assert!(!worker.machine().has_unopened(CHILD));
+    }
 }
