@@ -16,8 +16,8 @@ use bytes::Bytes;
 use loads::Counted;
 use multiraft::host::HostClock;
 use multiraft::{
-    Clock, CutId, Entry, EntryId, GroupId, Instant, NodeId, Payload, Queried, RestoredGroup, SplitChild,
-    Stamp, StateMachine,
+    Clock, CutId, Entry, EntryId, GroupId, Instant, NodeId, Payload, Queried, ReplicaId, RestoredGroup,
+    SplitChild, Stamp, StateMachine,
 };
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -232,6 +232,11 @@ impl StateMachine for Machine {
         std::mem::take(&mut self.born)
     }
 
+    fn discard_child(&mut self, child: GroupId) {
+        self.state.forget(child);
+        self.watch.view.unsettle(child);
+    }
+
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
         let local = self
             .groups
@@ -347,6 +352,12 @@ impl StateMachine for Machine {
 
     fn may_bury(&self, group: GroupId) -> bool {
         self.watch.view.settle(group, self.state.worker())
+    }
+
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        let mut hosts = self.watch.view.hosts_without(group, replica);
+        hosts.retain(|host| *host != self.node);
+        hosts
     }
 
     fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {

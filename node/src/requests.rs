@@ -426,6 +426,10 @@ impl Shared {
         if is_news && open.moves <= MOVES_AT_ONCE_MAX {
             return self.dispatch_again(open);
         }
+        // The range has a leader and is probably frozen. If no time is left for another attempt, the client gets that reason.
+        if (self.now)() + 2 * backoff(open.refusals + 1) >= open.deadline {
+            return self.deliver(open, Outcome::Answered(answer));
+        }
         self.wait_and_retry(open, Refusal::NotLeader(None));
     }
 

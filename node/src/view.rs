@@ -15,8 +15,10 @@
 //! multiraft's `Homes` cannot decide this: it names a worker for every group, be it here or not, and hears of a birth after the turn.
 
 mod routes;
+mod stuck;
 
 pub use routes::Routes;
+pub use stuck::{FrozenRange, LONG_FREEZE, Stuck};
 
 use crate::descriptor::RangeDescriptor;
 use arc_swap::{ArcSwap, Guard};
@@ -25,6 +27,7 @@ use multiraft::{GroupId, LeadershipChange, NodeId, Term, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 /// Hears of a range that changed, and who leads it as far as its replica here knows. Called on a worker's thread: it must not block, and
 /// may only look here.
@@ -57,10 +60,13 @@ struct Known {
     /// sooner would have keys in common with it.
     claimed: Option<RangeDescriptor>,
     worker: Option<usize>,
+    /// Whether `worker` was set only by a split, whose child has not been opened yet.
+    is_tentative: bool,
     leadership: Option<LeadershipChange>,
     phase: Phase,
-    /// It serves no key: this neighbour is about to have them.
-    frozen: Option<GroupId>,
+    /// Set while the range is frozen for a merge: the neighbour that is to take its keys, and when this process saw the
+    /// freeze.
+    frozen: Option<(GroupId, Instant)>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -142,6 +148,7 @@ impl View {
         self.change(range.group, |known| {
             known.range = Some(range.clone());
             known.claimed = None;
+            known.is_tentative = false;
             known.phase = Phase::Here;
         });
     }
@@ -158,10 +165,18 @@ impl View {
         *known.worker.get_or_insert(worker) == worker
     }
 
-    /// Whether a worker has the group's replica, or is about to.
-    pub fn is_settled(&self, group: GroupId) -> bool {
-        let known = self.shared.here.get(&group);
-        known.is_some_and(|known| known.worker.is_some())
+    /// Assigns the child of a split to `worker`, as [`View::settle`] does. [`View::unsettle`] undoes it.
+    pub(crate) fn settle_child(&self, child: GroupId, worker: usize) -> bool {
+        let mut known = self.shared.here.entry(child).or_default();
+        known.is_tentative |= known.worker.is_none();
+        *known.worker.get_or_insert(worker) == worker
+    }
+
+    /// Undoes [`View::settle_child`] for a child that the split does not create, so that a later replica can live on any
+    /// worker. A group that had a worker before the split keeps it.
+    pub(crate) fn unsettle(&self, child: GroupId) {
+        let _changing = self.listeners();
+        self.shared.here.remove_if(&child, |_, known| known.is_tentative);
     }
 
     /// Whether no other group of this node has a key of this range. A replica that has not applied a split yet has keys of its
@@ -219,16 +234,19 @@ impl View {
         }
     }
 
-    /// The replica's range serves no key from now on, or does again.
+    /// Records that the range is frozen for a merge into the given neighbour, or that it is not frozen. Notifies the listeners
+    /// of a change, because a freeze can be applied after its merge has failed, and the leader must then thaw the range.
     pub(crate) fn freeze(&self, group: GroupId, into: Option<GroupId>) {
-        if let Some(mut known) = self.shared.here.get_mut(&group) {
-            known.frozen = into;
+        if self.frozen(group) != into {
+            self.change(group, |known| {
+                known.frozen = into.map(|into| (into, Instant::now()))
+            });
         }
     }
 
     /// The neighbour that is about to have the range's keys, if its replica here is frozen.
     pub fn frozen(&self, group: GroupId) -> Option<GroupId> {
-        self.shared.here.get(&group)?.frozen
+        self.shared.here.get(&group)?.frozen.map(|(into, _)| into)
     }
 
     /// A key was looked for in a range that is nowhere: only the meta group's map says who has it.

@@ -34,6 +34,8 @@ pub(crate) enum Question {
     Options,
     /// `Vec<Used>`, of the ranges that it leads.
     Loads { idle: bool },
+    /// `view::Stuck`
+    Stuck,
     /// The log's level, after it was set to this filter on this node or on all.
     LogLevel {
         filter: Option<String>,
@@ -118,6 +120,7 @@ impl Overview {
             Question::Top => encode(&self.top.hottest(Instant::now())),
             Question::Options => encode(&self.options.settings),
             Question::Loads { idle } => encode(&self.used(*idle)),
+            Question::Stuck => encode(&self.view.stuck(self.node)),
             Question::LogLevel { filter, node } => {
                 let is_meant = node.is_none_or(|node| node == self.node.0);
                 filter

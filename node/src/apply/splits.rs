@@ -118,8 +118,7 @@ fn make_here(
     let rows = rows.each_ref().map(|(start, end)| (&start[..], Some(&end[..])));
     // None: this node came to the parent after the split, or leaves it.
     let replica = range.replica_on(here);
-    let was_settled = view.is_settled(range.group);
-    let Some(replica) = replica.filter(|_| view.settle(range.group, state.worker())) else {
+    let Some(replica) = replica.filter(|_| view.settle_child(range.group, state.worker())) else {
         state.abandon(parent, &rows); // a child that lives on another worker gets its state as a snapshot
         return false;
     };
@@ -127,10 +126,7 @@ fn make_here(
         SplitOutcome::Born | SplitOutcome::Replayed => {}
         SplitOutcome::Known => return false,
         SplitOutcome::Forbidden => {
-            // Removed, or never here: a later replica of the group may live on any worker.
-            if !was_settled {
-                view.gone(range.group);
-            }
+            view.unsettle(range.group);
             return false;
         }
     }

@@ -476,3 +476,38 @@ fn a_node_without_a_replica_of_the_child_keeps_none_of_its_keys() {
     let kept = i64::try_from(KEYS / 2).unwrap();
     assert_eq!(played.ask(PARENT, &Query::Count), Answer::Integer(kept));
 }
+
+#[test]
+fn a_child_that_the_worker_does_not_create_leaves_nothing_for_the_next_checkpoint() {
+    for is_installing in [false, true] {
+        let mut played = Played::new();
+        let view = played.machine.watch.view.clone();
+        if is_installing {
+            assert!(view.settle(CHILD, 0));
+        }
+        played.write([
+            set(1, Lifetime::Forever),
+            set(9, Lifetime::Forever),
+            split_at(5, 1),
+        ]);
+        let (_, born) = played.apply();
+        assert_eq!(born.len(), 1);
+        played.machine.discard_child(CHILD);
+        assert_eq!(
+            view.settle(CHILD, 1),
+            !is_installing,
+            "only a replica binds it to a worker"
+        );
+        played.checkpoint();
+        let (mut played, _) = played.crash();
+        assert_eq!(played.restored, (3, vec![PARENT]));
+        let key = key(1);
+        let found = played.ask(
+            PARENT,
+            &Query::Get {
+                key: Slice(key.as_bytes()),
+            },
+        );
+        assert!(matches!(found, Answer::Record(_)), "{found:?}");
+    }
+}

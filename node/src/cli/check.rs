@@ -3,7 +3,9 @@
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_list, table};
+use super::stuck::StuckReplicas;
 use crate::exit::{Code, Failure};
+use crate::view::FrozenRange;
 use clap::Args;
 use flotilla_client::{AuditRow, AuditVerdict, NodeRow, RangeRow};
 use serde_json::json;
@@ -55,8 +57,9 @@ impl Grade {
 }
 
 pub(super) fn run(arguments: &CheckArguments, output: Format) -> Result<(), Failure> {
-    let views = runtime()?.block_on(ask_all(&arguments.connection))?;
-    let findings = check(&views, arguments.key_format);
+    let (views, stuck) = runtime()?.block_on(ask_all(&arguments.connection))?;
+    let mut findings = check_stuck(&views, &stuck);
+    findings.extend(check(&views, arguments.key_format));
     output::print(&render(&views, &findings, output));
     match findings
         .iter()
@@ -77,8 +80,9 @@ pub(super) fn run(arguments: &CheckArguments, output: Format) -> Result<(), Fail
     }
 }
 
-async fn ask_all(connection: &ConnectArguments) -> Result<Vec<View>, Failure> {
+async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<View>, StuckReplicas), Failure> {
     let client = connect(connection.resolve()?).await?;
+    let stuck = StuckReplicas::ask_lasting(&client).await;
     let nodes = client.nodes().await.map_err(failure)?;
     let asked: Vec<_> = nodes
         .into_iter()
@@ -88,7 +92,7 @@ async fn ask_all(connection: &ConnectArguments) -> Result<Vec<View>, Failure> {
     for view in asked {
         views.push(view.await.expect("asking does not panic"));
     }
-    Ok(views)
+    Ok((views, stuck))
 }
 
 async fn ask(connection: ConnectArguments, node: NodeRow) -> View {
@@ -124,6 +128,30 @@ fn check(views: &[View], key_format: KeyFormat) -> Vec<Finding> {
     }
     findings.sort_by_key(|finding| finding.grade);
     findings
+}
+
+/// Returns an error for each range that has been frozen for long, and for each replica that is no longer a member.
+fn check_stuck(views: &[View], stuck: &StuckReplicas) -> Vec<Finding> {
+    let frozen = by_range(views).into_iter().filter_map(|(range, sightings)| {
+        let generation = sightings.iter().map(|(_, range)| range.generation).max()?;
+        let frozen = stuck.freeze_of(range, generation).filter(FrozenRange::is_long)?;
+        let (seconds, into) = (frozen.frozen_ms / 1000, frozen.into);
+        let what = format!(
+            "the range has been frozen for {seconds} s for a merge into range {into}, and serves no key: restore a majority of both ranges"
+        );
+        Some((None, range, what))
+    });
+    let removed = stuck.removed.iter().map(|(node, range)| {
+        let what = "the node keeps a replica that is no longer a member: check that it reaches the range's nodes and the meta group";
+        (Some(*node), *range, what.to_owned())
+    });
+    let finding = |(node, range, what)| Finding {
+        grade: Grade::Error,
+        node,
+        range: Some(range),
+        what,
+    };
+    frozen.chain(removed).map(finding).collect()
 }
 
 /// Replicas have the same state.
@@ -324,6 +352,37 @@ mod tests {
         assert_eq!(
             render(&views, &[], Format::Table),
             "2 ranges cover every key once, and all 2 nodes agree"
+        );
+    }
+
+    #[test]
+    fn long_freezes_and_removed_replicas_are_errors() {
+        let views = [view(1, &[range(2, "", Some("m"), 1), range(3, "m", None, 4)])];
+        let found = |generation, frozen_ms, removed: &[u64]| {
+            let frozen = vec![FrozenRange {
+                range: 3,
+                into: 2,
+                generation,
+                frozen_ms,
+            }];
+            let (mut stuck, removed) = (StuckReplicas::default(), removed.to_vec());
+            stuck.add(5, crate::view::Stuck { frozen, removed });
+            check_stuck(&views, &stuck)
+        };
+        assert_eq!(found(4, 900, &[]), [], "a normal merge");
+        assert_eq!(
+            found(3, 25_000, &[]),
+            [],
+            "a replica that has not applied the thaw"
+        );
+        let [frozen, removed] = &found(4, 25_000, &[1])[..] else {
+            panic!("two findings")
+        };
+        assert!(frozen.what.contains("frozen for 25 s for a merge into range 2"));
+        assert_eq!((frozen.grade, frozen.range), (Grade::Error, Some(3)));
+        assert_eq!(
+            (removed.grade, removed.node, removed.range),
+            (Grade::Error, Some(5), Some(1))
         );
     }
 

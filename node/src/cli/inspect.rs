@@ -5,8 +5,10 @@ use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::hot;
 use super::meta;
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::stuck::StuckReplicas;
 use super::watch::WatchArguments;
 use crate::exit::{Code, Failure};
+use crate::view::FrozenRange;
 use clap::Args;
 use flotilla_client::{
     AuditRow, AuditVerdict, Client, LoadRow, NodeRow, RangeRow, ReplicaRole, ReplicaRow, Status,
@@ -66,15 +68,25 @@ struct Seen {
 
 pub(super) fn show(arguments: &ShowArguments, output: Format) -> Result<(), Failure> {
     arguments.watch.run(output, || {
-        let (range, seen) = runtime()?.block_on(look(&arguments.connection, arguments.range))?;
+        let (range, seen, frozen) = runtime()?.block_on(look(&arguments.connection, arguments.range))?;
         let now = meta::now();
-        output::print(&render_range(&range, &seen, now, arguments.key_format, output));
+        output::print(&render_range(
+            &range,
+            &seen,
+            frozen,
+            now,
+            arguments.key_format,
+            output,
+        ));
         Ok(())
     })
 }
 
 /// Asks some node for the range, and then each of its nodes for its replica, all at once.
-async fn look(connection: &ConnectArguments, id: u64) -> Result<(RangeRow, Vec<Seen>), Failure> {
+async fn look(
+    connection: &ConnectArguments,
+    id: u64,
+) -> Result<(RangeRow, Vec<Seen>, Option<FrozenRange>), Failure> {
     let client = connect(connection.resolve()?).await?;
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
     let range = ranges.into_iter().find(|range| range.id == id);
@@ -83,11 +95,12 @@ async fn look(connection: &ConnectArguments, id: u64) -> Result<(RangeRow, Vec<S
     })?;
     let members = nodes.iter().filter(|node| range.homes().contains(&node.id));
     let looks = members.map(|node| tokio::spawn(look_at(connection.clone(), node.clone(), id)));
-    let mut seen = Vec::new();
-    for look in looks.collect::<Vec<_>>() {
+    let (looks, mut seen) = (looks.collect::<Vec<_>>(), Vec::new());
+    let frozen = StuckReplicas::ask(&client).await.freeze_of(id, range.generation);
+    for look in looks {
         seen.push(look.await.expect("looking does not panic"));
     }
-    Ok((range, seen))
+    Ok((range, seen, frozen))
 }
 
 async fn look_at(connection: ConnectArguments, node: NodeRow, range: u64) -> Seen {
@@ -107,10 +120,21 @@ async fn look_at(connection: ConnectArguments, node: NodeRow, range: u64) -> See
     }
 }
 
-fn render_range(range: &RangeRow, seen: &[Seen], now: u64, key_format: KeyFormat, output: Format) -> String {
+fn render_range(
+    range: &RangeRow,
+    seen: &[Seen],
+    frozen: Option<FrozenRange>,
+    now: u64,
+    key_format: KeyFormat,
+    output: Format,
+) -> String {
     if output == Format::Json {
         let mut shown = range_json(range);
         shown["replicas"] = seen.iter().map(seen_json).collect();
+        shown["frozen"] = frozen.map_or(
+            Value::Null,
+            |frozen| json!({ "into": frozen.into, "sinceMs": now.saturating_sub(frozen.frozen_ms) }),
+        );
         shown["load"] = seen
             .iter()
             .find_map(|seen| seen.load.as_ref())
@@ -126,6 +150,13 @@ fn render_range(range: &RangeRow, seen: &[Seen], now: u64, key_format: KeyFormat
         format!("leader      {}", leader_line(range, leader)),
         format!("audit       {}", audit_line(seen, now)),
     ];
+    lines.extend(frozen.map(|frozen| {
+        let age = meta::age(now.saturating_sub(frozen.frozen_ms), now);
+        format!(
+            "frozen      into range {}, since {age} ago: it serves no key",
+            frozen.into
+        )
+    }));
     lines.extend(seen.iter().find_map(|seen| seen.load.as_ref()).map(load_lines));
     lines.push(String::new());
     lines.push(render_replicas(seen, leader));

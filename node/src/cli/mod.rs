@@ -26,6 +26,7 @@ mod slow;
 mod split;
 mod start;
 mod stats;
+mod stuck;
 mod top;
 mod watch;
 

@@ -9,6 +9,7 @@ use crate::kv::{Query, Slice};
 use crate::merge::{Answer, Export, MERGED_BYTES_MAX, Merge, Refused};
 use crate::meta::MetaClient;
 use crate::meta::encoding::Described;
+use crate::meta::limits::PAGE_ROWS_MAX;
 use crate::service::{Kind, Request, Service, Target, ask};
 use crate::view::View;
 use bytes::Bytes;
@@ -70,6 +71,10 @@ impl Merger {
         if is_wrong_range(&self.ask(into, Kind::Read, nothing).await?) {
             return Err(format!("range {} is being merged itself", into.0).into());
         }
+        // A unique ID keeps the rows of two simultaneous attempts apart. It is fetched before the freeze, so that the keys
+        // stay in service while the meta group does not answer.
+        let fresh = self.client.grant(self.node, 1).await;
+        let attempt = fresh.map_err(|why| why.to_string())?.start;
         let freeze = Merge::Freeze {
             generation,
             into: into.0,
@@ -86,7 +91,7 @@ impl Merger {
             },
             other => return Err(unexpected(other).into()),
         };
-        match self.hand_over(right, into, &frozen).await {
+        match self.hand_over(right, into, &frozen, attempt).await {
             Ok(()) => Ok(self.end(right, into).await?),
             Err(Stopped::Superseded) => Err(Stopped::Superseded),
             Err(why) => match self.give_up(right, into, frozen.at).await? {
@@ -149,10 +154,13 @@ impl Merger {
         }
     }
 
-    async fn hand_over(&self, right: GroupId, into: GroupId, frozen: &Frozen) -> Result<(), Stopped> {
-        // An id that nobody else has: two who hand over at the same time must not mix their parts.
-        let fresh = self.client.grant(self.node, 1).await;
-        let attempt = fresh.map_err(|why| why.to_string())?.start;
+    async fn hand_over(
+        &self,
+        right: GroupId,
+        into: GroupId,
+        frozen: &Frozen,
+        attempt: u64,
+    ) -> Result<(), Stopped> {
         let begin = Merge::Begin {
             right: frozen.range.clone(),
             frozen: frozen.at,
@@ -255,14 +263,13 @@ impl Remover {
             interval.tick().await;
             let mut groups = self.view.doubtful();
             groups.retain(|group| *group != GroupId::META);
-            if groups.is_empty() {
-                continue;
-            }
-            match self.client.merged(groups).await {
-                Ok(merged) => merged
-                    .into_iter()
-                    .for_each(|(group, into)| self.remove(group, into)),
-                Err(why) => tracing::debug!(%why, "ranges that were merged away are looked for later"),
+            for page in groups.chunks(PAGE_ROWS_MAX as usize) {
+                match self.client.merged(page.to_vec()).await {
+                    Ok(merged) => merged
+                        .into_iter()
+                        .for_each(|(group, into)| self.remove(group, into)),
+                    Err(why) => tracing::debug!(%why, "ranges that were merged away are looked for later"),
+                }
             }
         }
     }
@@ -308,7 +315,6 @@ mod tests {
     impl Service for Large {
         fn submit(&self, request: Request, ticket: Ticket) {
             let answer = match request.target {
-                Target::Group(GroupId::META) => crate::meta::Answer::Block { first: 9, end: 10 }.encode(),
                 Target::Group(RIGHT) => Answer::Rows {
                     rows: vec![(vec![0; 1 << 10], Vec::new()); 1 << 10],
                     next: (self.0.fetch_sub(1, Ordering::Relaxed) > 1).then(Vec::new),
@@ -346,7 +352,7 @@ mod tests {
             range: range(),
             totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
         };
-        let handed = merger.hand_over(RIGHT, GroupId(2), &frozen).await;
+        let handed = merger.hand_over(RIGHT, GroupId(2), &frozen, 9).await;
         assert!(
             matches!(&handed, Err(Stopped::Failed(why)) if why.contains("32 MiB")),
             "{handed:?}"

@@ -118,6 +118,7 @@ impl Replicator<Process> {
         let (mut at_work, mut tended) = (JoinSet::<(GroupId, bool)>::new(), BTreeSet::new());
         let (mut unsettled, mut known) = (BTreeSet::new(), None);
         loop {
+            let mut frozen = Vec::new();
             tokio::select! {
                 changed = fleet.changed() => {
                     if changed.is_err() {
@@ -130,14 +131,20 @@ impl Replicator<Process> {
                     self.look_at_all_if_new(&mut known);
                 }
                 () = self.due.woken() => {}
-                _ = again.tick() => std::mem::take(&mut unsettled).into_iter().for_each(|group| self.due.note(group)),
+                _ = again.tick() => {
+                    std::mem::take(&mut unsettled).into_iter().for_each(|group| self.due.note(group));
+                    frozen = self.view.led_here();
+                    frozen.retain(|group| self.view.frozen(*group).is_some());
+                }
                 Some(Ok((group, is_settled))) = at_work.join_next() => {
                     tended.remove(&group);
                     unsettled.extend((!is_settled).then_some(group));
                 }
             }
-            while at_work.len() < AT_ONCE
-                && let Some(group) = self.due.take_one()
+            // A frozen range serves no key, so it does not wait for moves, which can take an hour.
+            while let Some(group) = frozen
+                .pop()
+                .or_else(|| (at_work.len() < AT_ONCE).then(|| self.due.take_one())?)
             {
                 if tended.insert(group) {
                     let replicator = self.clone();
@@ -199,6 +206,10 @@ impl<L: Local> Replicator<L> {
     /// Takes every step that can be taken now; false: something is left to do.
     pub async fn tend(&self, group: GroupId) -> bool {
         if self.placement.borrow().is_none() {
+            // Thawing does not need the meta group, which may have had no majority since this process started.
+            if self.view.leads(group).is_some() {
+                self.merge(group, None).await;
+            }
             return false; // how many replicas there should be is not known yet
         }
         let mut task = Task::default();
@@ -291,6 +302,10 @@ impl<L: Local> Replicator<L> {
                     }
                     Err(Stopped::Failed(why)) => {
                         self.end(operation, Ending::Failed, &why).await;
+                        // Without the meta group the operation does not end, and an earlier attempt may have frozen the range.
+                        if let Some(into) = self.view.frozen(group) {
+                            let _ = merger.resume(group, into).await;
+                        }
                         Err(why)
                     }
                     Err(Stopped::Superseded) => Err("another node has taken it up".to_owned()),

@@ -304,7 +304,7 @@ fn who_hears_nothing_new_waits_and_gives_up_in_time_without_a_guess() {
     let outcome = ask(&node, by_key(b"x"), Kind::Write, payload.clone(), timeout);
     assert_eq!(
         outcome,
-        Outcome::Refused(Refusal::NotLeader(None)),
+        Outcome::Answered(failed(Failure::WrongRange)),
         "definitely not done"
     );
     let tries = *cluster.applied.lock().unwrap();

@@ -87,6 +87,11 @@ impl Routes {
         (leader != NOBODY).then_some(NodeId(leader))
     }
 
+    /// Returns the newest known descriptor of `group`.
+    pub fn descriptor(&self, group: GroupId) -> Option<&RangeDescriptor> {
+        self.groups.get(&group).map(|route| &route.descriptor)
+    }
+
     /// Where the group's replicas live, in replica order; empty for an unknown group.
     pub fn nodes(&self, group: GroupId) -> &[NodeId] {
         self.groups.get(&group).map_or(&[], |route| &route.nodes)

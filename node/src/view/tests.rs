@@ -157,7 +157,6 @@ fn a_group_lives_on_one_worker_until_it_is_gone() {
     assert!(view.settle(GroupId(3), 1) && view.settle(GroupId(3), 1));
     assert!(!view.settle(GroupId(3), 0));
     view.gone(GroupId(3));
-    assert!(!view.is_settled(GroupId(3)));
     assert!(view.settle(GroupId(3), 0));
 }
 
@@ -241,5 +240,61 @@ fn who_leads_a_range_elsewhere_is_known_from_answers_and_here_from_the_replica()
         view.leader(GroupId(2)),
         Some(NodeId(2)),
         "the replica still follows it"
+    );
+}
+
+#[test]
+fn listeners_are_notified_of_a_freeze_and_of_a_thaw() {
+    let (view, calls) = (View::default(), Arc::new(AtomicU64::new(0)));
+    view.note(&range(3, 1));
+    let counted = calls.clone();
+    view.tell(move |_, _| {
+        counted.fetch_add(1, Ordering::Relaxed);
+    });
+    for (into, expected) in [(None, 1), (Some(2), 2), (Some(2), 2), (None, 3)] {
+        view.freeze(GroupId(3), into.map(GroupId));
+        assert_eq!(calls.load(Ordering::Relaxed), expected, "{into:?}");
+    }
+}
+
+#[test]
+fn a_frozen_replica_is_reported_until_its_range_is_known_to_be_thawed_or_merged_away() {
+    let thawed = RangeDescriptor {
+        generation: 2,
+        ..span(3, "m", None)
+    };
+    for news in [thawed, range(2, 2)] {
+        let view = View::default();
+        view.note(&span(3, "m", None));
+        view.freeze(GroupId(3), Some(GroupId(2)));
+        let [frozen] = view.frozen_ranges()[..] else {
+            panic!("one range is frozen")
+        };
+        assert_eq!((frozen.range, frozen.into, frozen.generation), (3, 2, 1));
+        view.learn(&[news]);
+        assert_eq!(view.frozen_ranges(), []);
+    }
+}
+
+#[test]
+fn a_replica_that_a_newer_descriptor_lacks_is_removed_and_asks_the_new_hosts() {
+    let (view, group, node) = (View::default(), GroupId(2), NodeId(3));
+    view.note(&on(&[(11, 1), (13, 3)]));
+    let learn = |generation, homes: &[(u64, u64)]| {
+        view.learn(&[RangeDescriptor {
+            generation,
+            ..on(homes)
+        }]);
+        (
+            view.removed_replicas(node),
+            view.hosts_without(group, ReplicaId(13)),
+        )
+    };
+    assert_eq!(learn(2, &[(13, 3), (14, 4)]), (vec![], vec![]));
+    assert_eq!(learn(3, &[(14, 4)]), (vec![group], vec![NodeId(4)]));
+    assert_eq!(
+        learn(4, &[(14, 4), (15, 3)]).0,
+        [group],
+        "another replica of this node"
     );
 }

@@ -92,9 +92,22 @@ fn details_look_like_this() {
     let ranges = [range(2, "", Some("m")), range(3, "m", None)];
     let found = [b"a", b"m"].map(|key| (&key[..], holder(&ranges, key)));
     let looked = [looked(Ok(status)), looked(Err("timed out".to_owned()))];
+    let frozen = FrozenRange {
+        range: 2,
+        into: 7,
+        generation: 2,
+        frozen_ms: 25_000,
+    };
     let text = [Format::Table, Format::Json].map(|output| {
         [
-            render_range(&ranges[0], &seen(), 180_000, KeyFormat::Escaped, output),
+            render_range(
+                &ranges[0],
+                &seen(),
+                Some(frozen),
+                180_000,
+                KeyFormat::Escaped,
+                output,
+            ),
             render_found(&found, KeyFormat::Escaped, output),
             render_node(&looked[0], KeyFormat::Escaped, output),
             render_node(&looked[1], KeyFormat::Escaped, output),
