@@ -10,6 +10,7 @@ pub(crate) mod problems;
 pub(crate) mod refresh;
 mod replica_row;
 pub(crate) mod stats;
+mod traffic;
 mod troubles;
 
 use crate::apply::{Audits, Load, Loads};

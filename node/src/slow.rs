@@ -81,6 +81,11 @@ struct Kept {
 }
 
 impl SlowLog {
+    /// Returns the option `log.keys`.
+    pub(crate) fn logs_keys(&self) -> bool {
+        self.logs_keys
+    }
+
     pub(crate) fn new(limit: Duration, logs_keys: bool) -> SlowLog {
         SlowLog {
             limit,

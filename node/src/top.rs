@@ -65,6 +65,33 @@ pub(crate) struct Hot {
     pub(crate) writes: f64,
 }
 
+impl Hottest {
+    /// Adds up the reports of several nodes, and keeps the `limit` hottest entries of each kind.
+    pub(crate) fn sum(each: &[&Hottest], limit: usize) -> Hottest {
+        let of = |kind: fn(&Hottest) -> &Vec<Hot>| {
+            let mut sums: BTreeMap<(&str, u64), Hot> = BTreeMap::new();
+            for hot in each.iter().flat_map(|hottest| kind(hottest)) {
+                let add = |sum: &mut Hot| {
+                    (sum.reads, sum.writes) = (sum.reads + hot.reads, sum.writes + hot.writes)
+                };
+                sums.entry((&hot.name, hot.hash))
+                    .and_modify(add)
+                    .or_insert_with(|| hot.clone());
+            }
+            let mut sums: Vec<Hot> = sums.into_values().collect();
+            sums.sort_by(|one, other| other.requests().total_cmp(&one.requests()));
+            sums.truncate(limit);
+            sums
+        };
+        Hottest {
+            all: each.iter().map(|hottest| hottest.all).sum(),
+            keys: of(|hottest| &hottest.keys),
+            tags: of(|hottest| &hottest.tags),
+            clients: of(|hottest| &hottest.clients),
+        }
+    }
+}
+
 impl Hot {
     pub(crate) fn requests(&self) -> f64 {
         self.reads + self.writes
@@ -244,6 +271,30 @@ mod tests {
             names(&top.hottest(second(24)).keys),
             ["one"],
             "a quiet node sees every command"
+        );
+    }
+
+    #[test]
+    fn what_is_warm_at_two_nodes_is_hotter_than_what_is_hot_at_one() {
+        let hottest = |keys: &[(&str, u64, f64)]| {
+            let hot = |&(name, hash, reads): &(&str, u64, f64)| Hot {
+                name: name.to_owned(),
+                hash,
+                reads,
+                writes: 0.0,
+            };
+            Hottest {
+                keys: keys.iter().map(hot).collect(),
+                ..Hottest::default()
+            }
+        };
+        let each = [
+            hottest(&[("long...", 1, 5.0), ("warm", 2, 3.0)]),
+            hottest(&[("long...", 3, 4.0), ("warm", 2, 3.0)]),
+        ];
+        assert_eq!(
+            Hottest::sum(&each.each_ref(), 2),
+            hottest(&[("warm", 2, 6.0), ("long...", 1, 5.0)])
         );
     }
 }

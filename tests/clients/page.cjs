@@ -179,6 +179,19 @@ async function heatIsWhereTheLoadIs(page) {
   await choose(page, '15 min')
 }
 
+async function requestsShow(page) {
+  await until('both keys are the hottest', async () => {
+    assert.deepEqual((await rows(page, 'hot-keys')).slice(0, 2).map((row) => row[3]).sort(), ['50:w', 'a0:r'])
+  })
+  await until('a slow write is listed with its key', async () => {
+    assert.ok((await rows(page, 'slow')).some((row) => /set/i.test(row[2]) && row[7] === '50:w'))
+  })
+  await until('the rate and both latencies are drawn', async () => {
+    for (const line of ['requestsPerSecond', 'readP99Seconds', 'writeP99Seconds']) assert.match(await page.getAttribute(`path.${line}`, 'd'), /^M.*L89 /)
+    assert.match(await page.textContent('#rate .values'), /^requests\/s [1-9]/)
+  })
+}
+
 async function filtersAndSorts(page) {
   await page.selectOption('#node', { label: 'Led by node 2' })
   await until('the ranges of one leader', async () => {
@@ -219,6 +232,8 @@ async function few(page) {
   await until('so do problems and nodes', () => healthAgrees(page))
   await filtersAndSorts(page)
   await heatIsWhereTheLoadIs(page)
+  await requestsShow(page)
+  await picture(page, 'busy')
   await stop()
   await splitsShow(page)
   await looks(page)
@@ -230,6 +245,7 @@ async function few(page) {
     assert.match(await page.textContent('#problems'), /node 3/)
     assert.equal(await state(page), 'wrong')
     assert.equal((await ids(page)).length, 19)
+    assert.deepEqual(await page.locator('#ranges .dead').allTextContents(), Array(19).fill('3'))
   })
   await picture(page, 'killed')
   nodeIsGone = true

@@ -30,6 +30,8 @@ pub(crate) enum Question {
     Slow { reset: bool },
     /// `Hottest`
     Top,
+    /// `Traffic`
+    Traffic,
     /// `Vec<Setting>`
     Options,
     /// `Vec<Used>`, of the ranges that it leads.
@@ -118,6 +120,7 @@ impl Overview {
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),
             Question::Top => encode(&self.top.hottest(Instant::now())),
+            Question::Traffic => encode(&self.past().meter.latest),
             Question::Options => encode(&self.options.settings),
             Question::Loads { idle } => encode(&self.used(*idle)),
             Question::Stuck => encode(&self.view.stuck(self.node)),

@@ -10,7 +10,7 @@ use crate::cluster::ANSWER_TIMEOUT;
 use crate::cluster::clocks::wall_clock;
 use crate::descriptor::RangeDescriptor;
 use crate::gateway::native::Admin;
-use crate::meta::{NodeState, Operation, OperationState};
+use crate::meta::{NodeState, Operation, OperationKind, OperationState};
 use crate::metrics::cluster::TROUBLES;
 use crate::options::values::escape;
 use flotilla_client::NodeRow;
@@ -19,8 +19,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Operations that have ended are shown, so many.
+/// The number of finished operations that the page shows.
 const ENDED: usize = 20;
+/// The most leader transfers among them. Transfers are so frequent that they would hide everything else.
+const ENDED_TRANSFERS: usize = 3;
 
 impl Overview {
     pub(crate) async fn cluster_json(self: Arc<Self>) -> Option<String> {
@@ -104,6 +106,13 @@ impl Overview {
                 .flat_map(|placement| placement.running.clone())
                 .collect();
         };
+        let mut transfers = 0;
+        all.retain(|operation| {
+            let has_ended = operation.state != OperationState::Running;
+            let is_counted = has_ended && operation.planned.kind == OperationKind::TransferLeader;
+            transfers += usize::from(is_counted);
+            !is_counted || transfers <= ENDED_TRANSFERS
+        });
         let running = all
             .iter()
             .filter(|operation| operation.state == OperationState::Running);

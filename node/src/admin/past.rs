@@ -1,11 +1,12 @@
-//! What cannot be found out at the moment when somebody asks is looked at all the time: what was counted a minute ago, how far other
-//! nodes are behind, how the key space was used, who led what.
+//! Periodically samples the statistics that need a history: request rates and latencies, follower lag, the load
+//! on each part of the key space, and changes of leadership.
 
 use super::Overview;
 use super::heat::{Heat, Span};
 use super::inquiry::{IDLE, Question, Used};
 use super::leaders::Leaders;
 use super::stats::Mark;
+use super::traffic::{Curve, TrafficMeter};
 use crate::cluster::clocks::wall_clock;
 use crate::descriptor::RangeDescriptor;
 use crate::health::Kind;
@@ -36,6 +37,11 @@ pub(crate) struct Past {
     /// A quarter of an hour, and six hours.
     pub(super) minutes: Heat,
     pub(super) hours: Heat,
+    /// The cluster's traffic over the same two spans of time.
+    pub(super) minutes_curve: Curve,
+    pub(super) hours_curve: Curve,
+    /// This node's own traffic.
+    pub(super) meter: TrafficMeter,
 }
 
 impl Default for Past {
@@ -47,6 +53,9 @@ impl Default for Past {
             failed_checks: Vec::new(),
             minutes: Heat::new(10),
             hours: Heat::new(240),
+            minutes_curve: Curve::new(10),
+            hours_curve: Curve::new(240),
+            meter: TrafficMeter::default(),
         }
     }
 }
@@ -54,7 +63,12 @@ impl Default for Past {
 impl Overview {
     /// Runs until it is dropped.
     pub(crate) async fn keep_past(self: Arc<Self>) {
-        tokio::join!(self.each_second(), self.each_look(), self.look_at_files());
+        tokio::join!(
+            self.each_second(),
+            self.each_look(),
+            self.look_at_files(),
+            self.sample_traffic()
+        );
     }
 
     pub(super) fn past(&self) -> MutexGuard<'_, Past> {
@@ -79,6 +93,18 @@ impl Overview {
             let this = self.clone();
             // An error: the node stops.
             let _ = tokio::task::spawn_blocking(move || this.remember(mark, behind, &used)).await;
+        }
+    }
+
+    async fn sample_traffic(self: &Arc<Self>) {
+        let mut interval = every(LOOK);
+        loop {
+            interval.tick().await;
+            self.past().meter.sample(Instant::now(), self.metrics.tally());
+            let traffic = self.cluster_traffic().await;
+            let mut past = self.past();
+            past.minutes_curve.add(wall_clock(), traffic);
+            past.hours_curve.add(wall_clock(), traffic);
         }
     }
 

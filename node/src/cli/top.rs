@@ -9,7 +9,6 @@ use crate::exit::Failure;
 use crate::top::{Hot, Hottest};
 use clap::Args;
 use serde_json::json;
-use std::collections::BTreeMap;
 
 #[derive(Debug, Args)]
 pub(super) struct TopArguments {
@@ -33,32 +32,9 @@ pub(super) fn run(arguments: &TopArguments, output: Format) -> Result<(), Failur
     watch.run(output, || {
         let told = inquire::all::<Hottest>(&arguments.connection, &Question::Top)?;
         let each: Vec<&Hottest> = told.values().flatten().collect();
-        output::print(&render(&sum(&each, arguments.limit as usize), output));
+        output::print(&render(&Hottest::sum(&each, arguments.limit as usize), output));
         inquire::complete(&told)
     })
-}
-
-fn sum(each: &[&Hottest], limit: usize) -> Hottest {
-    let of = |kind: fn(&Hottest) -> &Vec<Hot>| {
-        let mut sums: BTreeMap<(&str, u64), Hot> = BTreeMap::new();
-        for hot in each.iter().flat_map(|hottest| kind(hottest)) {
-            let add =
-                |sum: &mut Hot| (sum.reads, sum.writes) = (sum.reads + hot.reads, sum.writes + hot.writes);
-            sums.entry((&hot.name, hot.hash))
-                .and_modify(add)
-                .or_insert_with(|| hot.clone());
-        }
-        let mut sums: Vec<Hot> = sums.into_values().collect();
-        sums.sort_by(|one, other| other.requests().total_cmp(&one.requests()));
-        sums.truncate(limit);
-        sums
-    };
-    Hottest {
-        all: each.iter().map(|hottest| hottest.all).sum(),
-        keys: of(|hottest| &hottest.keys),
-        tags: of(|hottest| &hottest.tags),
-        clients: of(|hottest| &hottest.clients),
-    }
 }
 
 fn render(hottest: &Hottest, output: Format) -> String {
@@ -112,28 +88,4 @@ fn render(hottest: &Hottest, output: Format) -> String {
         .chain(kinds.map(list))
         .collect::<Vec<_>>()
         .join("\n\n")
-}
-
-#[test]
-fn what_is_warm_at_two_nodes_is_hotter_than_what_is_hot_at_one() {
-    let hottest = |keys: &[(&str, u64, f64)]| {
-        let hot = |&(name, hash, reads): &(&str, u64, f64)| Hot {
-            name: name.to_owned(),
-            hash,
-            reads,
-            writes: 0.0,
-        };
-        Hottest {
-            keys: keys.iter().map(hot).collect(),
-            ..Hottest::default()
-        }
-    };
-    let each = [
-        hottest(&[("long...", 1, 5.0), ("warm", 2, 3.0)]),
-        hottest(&[("long...", 3, 4.0), ("warm", 2, 3.0)]),
-    ];
-    assert_eq!(
-        sum(&each.each_ref(), 2),
-        hottest(&[("warm", 2, 6.0), ("long...", 1, 5.0)])
-    );
 }

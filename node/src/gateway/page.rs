@@ -1,6 +1,6 @@
-//! The page at `/ui/`: three files that are compiled in, and the JSON that they show. It changes nothing.
+//! The page at `/ui/`: files that are compiled in, and the JSON that they show. It changes nothing.
 //!
-//! It shows the keys at which ranges begin, so by default only the machine itself gets it, also where the port is open for Prometheus.
+//! It shows keys, so by default it is served only to the node's own machine, even if the port is open for Prometheus.
 //! The host that a browser names is checked, too: any web site can make its own name stand for a loopback address.
 
 use crate::admin::Overview;
@@ -29,16 +29,17 @@ pub struct Page {
 pub(super) fn routes(page: Page) -> Router {
     let file =
         |kind: &'static str, text: &'static str| get(async move || ([(header::CONTENT_TYPE, kind)], text));
+    let script = |text| file("text/javascript; charset=utf-8", text);
     Router::new()
         .route("/ui", get(async || Redirect::temporary("ui/")))
         .route(
             "/ui/",
             file("text/html; charset=utf-8", include_str!("page/index.html")),
         )
-        .route(
-            "/ui/app.js",
-            file("text/javascript; charset=utf-8", include_str!("page/app.js")),
-        )
+        .route("/ui/app.js", script(include_str!("page/app.js")))
+        .route("/ui/elements.js", script(include_str!("page/elements.js")))
+        .route("/ui/format.js", script(include_str!("page/format.js")))
+        .route("/ui/requests.js", script(include_str!("page/requests.js")))
         .route(
             "/ui/style.css",
             file("text/css; charset=utf-8", include_str!("page/style.css")),
@@ -46,6 +47,7 @@ pub(super) fn routes(page: Page) -> Router {
         .route("/ui/cluster.json", get(cluster))
         .route("/ui/ranges.json", get(ranges))
         .route("/ui/heat.json", get(heat))
+        .route("/ui/requests.json", get(requests))
         .route_layer(from_fn_with_state(page.access, guard))
         .with_state(page.overview)
 }
@@ -107,6 +109,13 @@ async fn ranges(State(overview): Shown) -> Response {
         return json(None);
     };
     json(overview.ranges_json().await)
+}
+
+async fn requests(State(overview): Shown) -> Response {
+    let Some(overview) = overview else {
+        return json(None);
+    };
+    json(Some(overview.requests_json().await))
 }
 
 async fn heat(State(overview): Shown, RawQuery(query): RawQuery) -> Response {

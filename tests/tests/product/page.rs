@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The script counts ranges: none may be split but by its order.
-const NO_SPLITS: [&str; 4] = ["--split-bytes", "0", "--split-requests", "0"];
+/// The script counts ranges, so none may split by itself. It also needs some requests to count as slow.
+const OPTIONS: [&str; 6] = ["--split-bytes", "0", "--split-requests", "0", "--log-slow", "1ms"];
 
 /// Where `tests/run` puts the packages of npm.
 fn packages() -> PathBuf {
@@ -38,7 +38,7 @@ fn play(scene: &str, nodes: usize, ranges: usize) {
         println!("NOT RUN: playwright-core is not installed: tests/run does that (npm, chromium)");
         return;
     }
-    let mut cluster = Cluster::start(nodes, ranges, &NO_SPLITS);
+    let mut cluster = Cluster::start(nodes, ranges, &OPTIONS);
     let errors = cluster.dir.path().join("page.log");
     let mut process = script(scene, &cluster)
         .stdin(Stdio::null())

@@ -1,44 +1,30 @@
-// The node's page: asks for three documents again and again, and shows them. Keys, labels and reasons are other people's
+// The node's page: asks for four documents again and again, and shows them. Keys, labels and reasons are other people's
 // text, so nothing here makes markup of a string.
+
+import { $, child, fillRow, head, place, sync, write } from './elements.js'
+import { DAY, clamp, clock, duration, latency, percent, rate, several, size, whole } from './format.js'
+import { showRequests } from './requests.js'
 
 const PAUSE = 2000 // ms between an answer and the next question
 const OLD = 8000 // ms without an answer after which nothing is trusted; a good one can take 2 s
 const ROW = 28 // px of a range's row, as in style.css
 const SLOTS = 90 // columns of the heat map
 const HOT = 20 // ranges that "Hot" lists at most
-const DAY = 86400
-const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', short: 'short', at_risk: 'at risk' } // worst first
+const TROUBLES = { no_majority: 'no majority', no_leader: 'no leader', frozen: 'frozen', wrong_clock: 'wrong clock', unknown: 'unknown',
+  short: 'short', at_risk: 'at risk', lagging: 'lagging' } // worst first
+const OUTAGES = ['no_majority', 'no_leader', 'frozen', 'wrong_clock']
 
-const $ = (id) => document.getElementById(id)
 const radio = (name, which = ':checked') => document.querySelector(`[name=${name}]${which}`)
 const sum = (items, of) => items.reduce((total, item) => total + of(item), 0)
-const clamp = (value, most) => Math.max(0, Math.min(most, value))
 
-let cluster = null, ranges = [], heat = null // as the node told them
+let cluster = null, ranges = [], heat = null, requests = null // as the node told them
 let answered = 0, failure = '' // when it last told all, and why it has not since
 let listed = [], order = { by: 'From', sign: 1 }, picked = null // ranges in the table; picked: a row of the heat map
 let cursor = null // in the heat map: { slot, row }
 
-// ---- Words for values
+// ---- Keys
 
-const digits = (value) => value.toFixed(value < 9.95 && value % 1 ? 1 : 0)
-const whole = (value) => value.toLocaleString('en')
-const rate = (value) => (value < 0.05 ? '0' : value < 10 ? value.toFixed(1) : whole(Math.round(value)))
-const several = (count, what) => `${whole(count)} ${what}${count === 1 ? '' : 's'}`
-const percent = (part) => `${Math.round(part * 100)} %`
-const clock = (ms) => new Date(ms).toLocaleTimeString('en-GB')
-const latency = (seconds) => (Math.abs(seconds) < 1 ? `${digits(seconds * 1000)} ms` : `${digits(seconds)} s`)
 const keysOf = (span) => `${span.start || '(start)'} to ${span.end ?? '(end)'}`
-
-function size(bytes) {
-  const power = clamp(Math.floor(Math.log2(bytes * 1.024) / 10), 4)
-  return `${digits(power ? bytes / 1024 ** power : Math.round(bytes))} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`
-}
-
-function duration(seconds) {
-  const [unit, name] = [[DAY, 'd'], [3600, 'h'], [60, 'min']].find(([unit]) => seconds >= 2 * unit) ?? [1, 's']
-  return `${whole(Math.max(0, Math.floor(seconds / unit)))} ${name}`
-}
 
 // A key in the escaped form as a string of one character a byte: such strings compare as the node compares keys.
 function bytesOf(key) {
@@ -46,58 +32,6 @@ function bytesOf(key) {
   return utf8.replace(/\\(x[0-9a-fA-F]{2}|[nrt\\])?/g, (_, code) => {
     if (!code) throw new RangeError('A backslash begins \\xNN, \\n, \\r, \\t or \\\\')
     return { n: '\n', r: '\r', t: '\t', '\\': '\\' }[code] ?? String.fromCharCode(parseInt(code.slice(1), 16))
-  })
-}
-
-// ---- Elements change in place, and only where they differ: focus and selection outlive an update
-
-function write(element, text) {
-  if (element.textContent !== String(text)) element.textContent = text
-}
-
-function child(parent, at, tag) {
-  return parent.children[at] ?? parent.appendChild(document.createElement(tag))
-}
-
-// Gives `parent` one `tag` for each item, the same one for the same key.
-function sync(parent, tag, items, keyOf, fill) {
-  const { anchorNode } = getSelection()
-  const old = new Map([...parent.children].map((element) => [element.key, element]))
-  const wanted = items.map((item, at) => {
-    const key = keyOf(item, at)
-    const element = old.get(key) ?? Object.assign(document.createElement(tag), { key })
-    old.delete(key)
-    fill(element, item, at)
-    return element
-  })
-  old.forEach((element) => element.remove())
-  // To move an element ends a selection in it: the others go around that one.
-  const held = wanted.find((element) => element.contains(anchorNode))
-  let next = parent.firstChild
-  for (const element of wanted) {
-    if (element === next || element === held) next = element.nextSibling
-    else parent.insertBefore(element, next)
-  }
-}
-const place = (_, at) => at
-
-// A column is { name, kind, cell }, and `cell` gives [text, tone, a second line].
-function fillRow(row, columns, item) {
-  columns.forEach((column, at) => {
-    const [text, tone = '', more = ''] = column.cell(item)
-    const cell = child(row, at, 'td')
-    cell.className = `${column.kind ?? ''} ${tone}`
-    write(child(cell, 0, 'span'), text ?? '–')
-    write(child(cell, 1, 'small'), more)
-    if (column.hint) cell.title = column.hint(item)
-  })
-}
-
-function head(table, columns) {
-  sync($(table).tHead.rows[0], 'th', columns, place, (cell, column) => {
-    cell.className = column.kind ?? ''
-    write(column.sort ? child(cell, 0, 'button') : cell, column.name)
-    if (column.sort) cell.onclick = () => sortBy(column)
   })
 }
 
@@ -114,7 +48,7 @@ function showHealth() {
   document.body.dataset.state = stale ? 'stale' : problems.length ? 'wrong' : 'well'
   document.title = `${verdict} · Flotilla`
   write($('verdict'), verdict)
-  write($('pulse'), !stale ? `live, ${clock(answered)}` : answered ? `stale for ${duration(silence / 1000)}` : 'no data')
+  write($('pulse'), !stale ? `updated ${clock(answered)}` : answered ? `stale for ${duration(silence / 1000)}` : 'no data')
   sync($('problems'), 'li', [...new Set(stale ? [why.join(' '), ...problems] : problems)], String, write)
 }
 
@@ -150,10 +84,9 @@ function measure(name, of, words, { floor = Infinity, warn = Infinity, bad = Inf
     const value = valueOf(node)
     if (!Number.isFinite(value)) return [null, 'dim']
     const others = cluster.nodes.filter((other) => other !== node).map(valueOf).filter(Number.isFinite).sort((a, b) => a - b)
-    const worst = value > others.at(-1) && words(value) !== words(others.at(-1))
     const far = value > floor && value > 2 * others[others.length >> 1]
     const tone = value >= bad ? 'bad' : value >= warn || far ? 'warn' : ''
-    return [words(value), `${tone} ${worst ? 'worst' : ''}`, more?.(node.stats)]
+    return [words(value), tone && `${tone} worst`, more?.(node.stats)]
   }
   return { name, kind: 'number', cell }
 }
@@ -169,7 +102,7 @@ function stateOf({ live, stats, member }) {
 
 function notesOf({ stats }) {
   if (!stats) return ['']
-  const refused = Object.entries(stats.refused).map(([why, count]) => `${whole(count)} refused: ${why}`)
+  const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${why}`))
   const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} barred`, ...refused,
     stats.rangesNeedingIt && `must not stop: needed by ${several(stats.rangesNeedingIt, 'group')}`]
   return [notes.filter(Boolean).join('; '), 'warn', `${stats.version} ${stats.commit}`.replace(' unknown', '')]
@@ -209,8 +142,10 @@ function showNodes() {
 // ---- Ranges
 
 const troublesOf = (range) => Object.keys(TROUBLES).filter((name) => range.troubles.includes(name))
-const gravity = (range) => sum(range.troubles, (name) => 8 >> Object.keys(TROUBLES).indexOf(name))
+const gravity = (range) => sum(range.troubles, (name) => 256 >> Object.keys(TROUBLES).indexOf(name))
 const load = (range) => range.reads + range.writes
+const isDown = (id) => cluster.nodes.find((node) => node.id === id)?.live !== true
+const homesOf = (range) => range.homes.toSorted((a, b) => a - b)
 const amount = (name, field, words) => ({
   name, kind: 'number', sign: -1, sort: (range) => range[field] ?? -1,
   cell: ({ [field]: value }) => [value === null ? null : words(value), value >= 0.05 ? '' : 'dim'],
@@ -220,13 +155,14 @@ const RANGES = [
   { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: ({ start }) => (start ? [start] : ['(start)', 'dim']) },
   { name: 'Up to', kind: 'key', hint: keysOf, cell: ({ end }) => (end === null ? ['(end)', 'dim'] : [end]) },
   { name: 'Leader', kind: 'number', sort: (range) => range.leader ?? -1, cell: (range) => [range.leader] },
-  { name: 'On nodes', hint: (range) => range.homes.join(' '), cell: (range) => [range.homes.join(' ')] },
+  { name: 'On nodes', hint: (range) => homesOf(range).map((id) => (isDown(id) ? `${id} (unreachable)` : id)).join(', '),
+    cell: (range) => [homesOf(range).map((id) => [id, isDown(id) ? 'bad dead' : ''])] },
   amount('Size', 'bytes', size),
   amount('Reads/s', 'reads', rate),
   amount('Writes/s', 'writes', rate),
   amount('Written/s', 'written', size),
   { name: 'State', sign: -1, sort: gravity, hint: (range) => troublesOf(range).map((name) => TROUBLES[name]).join(', '),
-    cell: (range) => [TROUBLES[troublesOf(range)[0]] ?? 'ok', gravity(range) > 3 ? 'bad' : gravity(range) ? 'warn' : 'dim'] },
+    cell: (range) => [TROUBLES[troublesOf(range)[0]] ?? 'ok', OUTAGES.includes(troublesOf(range)[0]) ? 'bad' : gravity(range) ? 'warn' : 'dim'] },
 ]
 
 // The place of the range that holds a key.
@@ -365,7 +301,7 @@ function showAxes() {
   const named = rows.map((row, at) => [row.start || '(start)', at]).filter(([, at]) => at % every === 0 && at + every <= rows.length)
   sync($('keys'), 'span', named, place, (label, [text, at]) => {
     Object.assign(label, { className: 'key', title: text }).style.top = share(at, rows.length)
-    write(label, text)
+    write(child(label, 0, 'bdi'), text)
   })
   const width = columnSeconds * 1000, step = width * ($('plot').clientWidth < 360 ? 30 : columnSeconds > 60 ? 15 : 18)
   const begin = columns.at(-1)?.at - (SLOTS - 1) * width, ticks = []
@@ -443,12 +379,14 @@ async function get(path) {
 async function refresh(span) {
   // The heat map is the largest answer and changes least.
   const kept = heat?.span === span && Math.abs(Date.now() - heat.asked) < 2 * PAUSE
-  const answers = await Promise.allSettled([get('cluster.json'), get('ranges.json'), kept ? null : get(`heat.json?span=${span}`)])
-  const [ofCluster, ofRanges, ofHeat] = answers.map((answer) => answer.value)
+  const answers = await Promise.allSettled([get('cluster.json'), get('ranges.json'), get('requests.json'), kept ? null : get(`heat.json?span=${span}`)])
+  const [ofCluster, ofRanges, ofRequests, ofHeat] = answers.map((answer) => answer.value)
   cluster = ofCluster ?? cluster
   ranges = ofRanges?.ranges.map((range, at) => Object.assign(range, { at })) ?? ranges
+  requests = ofRequests ?? requests
   if (ofHeat) heat = { ...ofHeat, span, asked: Date.now() }
   if (cluster) [showCounts, showNodes, showOperations, renewRanges, showHeat].forEach((show) => show())
+  if (cluster && requests) showRequests(requests, span, cluster.now)
   const refused = answers.find((answer) => answer.reason)
   if (refused) throw refused.reason
 }
@@ -470,7 +408,7 @@ async function poll() {
 }
 
 head('nodes', NODES)
-head('ranges', RANGES)
+head('ranges', RANGES, sortBy)
 head('operations', OPERATIONS)
 $('search').oninput = relist
 $('reset').onclick = () => pick(null)

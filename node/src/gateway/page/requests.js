@@ -1,0 +1,117 @@
+// Shows `requests.json`: the curves of request rate and latency, the hottest keys and the latest slow requests.
+
+import { $, fillRow, head, place, sync, write } from './elements.js'
+import { clamp, clock, duration, latency, percent, rate } from './format.js'
+
+const POINTS = 90 // the width of a chart, which is also the width of its SVG viewBox
+
+// The lines of a chart are the paths of its SVG element. Each path names the field that it draws.
+const CHARTS = [
+  { id: 'rate', format: rate, names: { requestsPerSecond: 'requests/s' } },
+  { id: 'latency', format: latency, names: { readP99Seconds: 'read', writeP99Seconds: 'write' } },
+]
+
+let curve = null
+let pointed = null // the position in the charts that is under the pointer
+
+const positionOf = ({ at }) => POINTS - 1 - (curve.points.at(-1).at - at) / curve.periodMs
+
+// Returns the smallest number of the form 1, 2 or 5 times a power of ten that is at least `value`.
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(value))
+  return power * [1, 2, 5, 10].find((factor) => factor * power >= value)
+}
+
+// Returns the SVG path of one field. The line is interrupted where no value is known.
+function pathOf(field, top) {
+  const known = curve.points.filter((point) => point[field] !== null)
+  return known.map((point, at) => {
+    const [x, y] = [positionOf(point), (100 * (1 - point[field] / top)).toFixed(1)]
+    const continues = at > 0 && positionOf(known[at - 1]) === x - 1
+    return continues ? `L${x} ${y}` : `M${x} ${y}h0`
+  }).join('')
+}
+
+function showChart({ id, format, names }) {
+  const part = (selector) => $(id).querySelector(selector)
+  const fields = Object.keys(names)
+  const highest = Math.max(0, ...curve.points.flatMap((point) => fields.map((field) => point[field])))
+  const top = highest ? roundUp(highest) : 1
+  fields.forEach((field) => part(`path.${field}`).setAttribute('d', pathOf(field, top)))
+  write(part('.top'), highest ? format(top) : '')
+
+  const last = curve.points.at(-1)
+  const timeAt = (position) => clock(last.at - (POINTS - 1 - position) * curve.periodMs)
+  sync(part('.times'), 'span', last ? [0, 30, 59, 89].map((at) => timeAt(at).slice(0, 5)) : [], place, write)
+
+  const point = pointed === null ? last : curve.points.find((each) => positionOf(each) === pointed)
+  const value = (field) => (Number.isFinite(point?.[field]) ? format(point[field]) : '–')
+  const values = fields.map((field) => [`${names[field]} ${value(field)}`, field])
+  const time = last && pointed !== null ? [[timeAt(pointed), 'dim']] : []
+  sync(part('.values'), 'span', [...time, ...values], place, (element, [text, tone]) => {
+    element.className = tone
+    write(element, text)
+  })
+  part('.pointer').setAttribute('d', pointed === null ? '' : `M${pointed} 0V100`)
+}
+
+function pointAt(position) {
+  pointed = position
+  if (curve) CHARTS.forEach(showChart)
+}
+
+const HOT_KEYS = [
+  { name: 'Share', kind: 'number', cell: (key) => [percent(key.share)] },
+  { name: 'Reads/s', kind: 'number', cell: (key) => [rate(key.reads)] },
+  { name: 'Writes/s', kind: 'number', cell: (key) => [rate(key.writes)] },
+  { name: 'Key', kind: 'key', cell: (key) => [key.name] },
+]
+
+const longestStage = ({ stages }) => stages.toSorted((a, b) => b[1] - a[1]).at(0)
+const stageText = ([name, micros]) => `${name} ${latency(micros / 1e6)}`
+const SLOW_REQUESTS = [
+  { name: 'Age', kind: 'number', cell: (request) => [duration(request.age / 1000)] },
+  { name: 'Took', kind: 'number', cell: (request) => [latency(request.micros / 1e6)] },
+  { name: 'Command', cell: (request) => [request.command] },
+  { name: 'Outcome', cell: ({ outcome }) => [outcome, outcome === 'ok' ? 'dim' : 'warn'] },
+  { name: 'Range', kind: 'number', cell: (request) => [request.range] },
+  { name: 'Node', kind: 'number', cell: (request) => [request.node] },
+  {
+    name: 'Longest stage',
+    cell: (request) => [request.stages.length ? stageText(longestStage(request)) : null],
+    hint: (request) => request.stages.map(stageText).join(', '),
+  },
+  { name: 'Key', kind: 'key', cell: (request) => [request.key] },
+  { name: 'Client', cell: (request) => [request.clientName ?? request.client ?? 'another node'] },
+]
+
+function showTable(id, columns, items, keyOf) {
+  $(id).parentNode.hidden = !items.length
+  sync($(id).tBodies[0], 'tr', items, keyOf, (row, item) => fillRow(row, columns, item))
+}
+
+// Shows the document. `span` is "minutes" or "hours", and `now` is the node's time.
+export function showRequests({ curves, showsKeys, keyedPerSecond, hotKeys, slow }, span, now) {
+  curve = curves[span]
+  CHARTS.forEach(showChart)
+
+  const keys = hotKeys.map((key) => ({ ...key, share: (key.reads + key.writes) / keyedPerSecond }))
+  showTable('hot-keys', HOT_KEYS, keys, (key) => key.hash)
+  const hotNote = keys.length ? 'Estimated from samples of the last 10 s' : 'No key stands out'
+  write($('hot-keys-note'), showsKeys ? hotNote : 'Keys are hidden because log.keys is false')
+
+  const requests = slow.map((request) => ({ ...request, age: now - request.at }))
+  showTable('slow', SLOW_REQUESTS, requests, (request) => `${request.node} ${request.id}`)
+  write($('slow-note'), requests.length ? 'The latest that took longer than log.slow' : 'None took longer than log.slow')
+}
+
+head('hot-keys', HOT_KEYS)
+head('slow', SLOW_REQUESTS)
+for (const { id } of CHARTS) {
+  const plot = $(id).querySelector('svg')
+  plot.onpointerleave = () => pointAt(null)
+  plot.onpointermove = ({ clientX }) => {
+    const box = plot.getBoundingClientRect()
+    pointAt(clamp(Math.round(((POINTS - 1) * (clientX - box.x)) / box.width), POINTS - 1))
+  }
+}
