@@ -1,11 +1,13 @@
-//! `upgrade BINARY`: nodes of c145072 are replaced one by one under load, and no write and no second of service is lost.
+//! `upgrade [--from RELEASE] BINARY`: replaces the nodes of an earlier release one by one under load, and checks
+//! that no write and no second of service is lost. The command lines of both versions are used at every step.
 //!
-//! It takes that version's own binary, which `tests/run --long` builds: a recorded
-//! exchange would show what it said once, and not what it makes of our answers, nor of our files.
+//! The test needs the release's own binary, which `tests/run --long` builds. A recorded exchange could not show
+//! how that version handles this version's messages and files.
 
-use flotilla_tests::cluster::{Cluster, Node, wait_until};
+use clap::{Parser, ValueEnum};
+use flotilla_tests::cluster::{Cluster, Node, ask_with, flotilla, wait_until};
 use redis::Commands;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -50,13 +52,26 @@ impl Drop for Over<'_> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Release {
+    E9c6b76,
+    C145072,
+}
+
+/// Test a rolling upgrade under load.
+#[derive(Parser)]
+struct Arguments {
+    /// The release at which the cluster starts.
+    #[arg(long, value_enum, default_value = "e9c6b76")]
+    from: Release,
+    /// The `flotilla` binary of that release.
+    binary: PathBuf,
+}
+
 fn main() {
-    let released = PathBuf::from(
-        std::env::args_os()
-            .nth(1)
-            .expect("usage: upgrade BINARY-OF-c145072"),
-    );
-    let mut cluster = Cluster::start_prepared(3, 16, |node| node.binary = Some(released.clone()));
+    let Arguments { from, binary } = Arguments::parse();
+    // With more nodes than replicas, requests are forwarded between the two versions in both directions.
+    let mut cluster = Cluster::start_prepared(5, 16, |node| node.binary = Some(binary.clone()));
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
     let (written, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let go_on = || {
@@ -65,17 +80,19 @@ fn main() {
     };
     let longest = std::thread::scope(|scope| {
         let (writer, over) = (scope.spawn(|| write(&ports, &written, &is_over)), Over(&is_over));
-        for node in &mut cluster.nodes {
+        for at in 0..cluster.nodes.len() {
             go_on();
-            // The last one leaves its log in the node file, as after a crash.
-            match node.id {
-                3 => node.kill(),
-                _ => assert!(node.stop().success()),
+            if from == Release::E9c6b76 {
+                operate(&cluster, &binary);
+                let id = cluster.nodes[at].id.to_string();
+                succeed(
+                    &flotilla(),
+                    &cluster,
+                    at,
+                    &["node", "safe-to-stop", &id, "--wait=60s"],
+                );
             }
-            node.binary = None;
-            node.spawn();
-            node.wait_ready();
-            assert!(log(node).contains("converted the node file"), "{}", log(node));
+            upgrade(&mut cluster.nodes[at], from);
         }
         go_on();
         drop(over);
@@ -89,17 +106,65 @@ fn main() {
         let is_kept = |number: &u64| connection.get(key(*number)) == Ok(Some(*number));
         assert_eq!((0..written).filter(is_kept).count() as u64, written);
     }
-
-    is_refused_by(released, &mut cluster.nodes[0]);
+    if from == Release::E9c6b76 {
+        operate(&cluster, &binary);
+    }
+    is_refused_by(from, binary, &mut cluster.nodes[0]);
 }
 
-/// The version before names the format that it does not know, and leaves the files usable.
-fn is_refused_by(released: PathBuf, node: &mut Node) {
-    assert!(node.stop().success());
-    node.binary = Some(released);
+fn upgrade(node: &mut Node, from: Release) {
+    // One node is upgraded after a crash, so that the new version has to replay the old one's log.
+    match node.id {
+        3 => node.kill(),
+        _ => assert!(node.stop().success()),
+    }
+    node.binary = None;
     node.spawn();
-    assert_eq!(node.bury().code(), Some(73));
-    assert!(log(node).contains("has format 2, this version reads up to 1"));
+    node.wait_ready();
+    let has_converted = log(node).contains("converted the node file");
+    assert_eq!(has_converted, from == Release::C145072, "{}", log(node));
+}
+
+/// Repeats a command through the node at index `at` until it succeeds.
+fn succeed(binary: &Path, cluster: &Cluster, at: usize, words: &[&str]) {
+    wait_until(&format!("{} {words:?} succeeds", binary.display()), || {
+        let output = ask_with(binary, cluster.dir.path(), &cluster.nodes[at], words);
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        output.status.success()
+    });
+}
+
+/// Inspects the cluster and gives orders with both command lines, through the nodes that are upgraded first and last.
+fn operate(cluster: &Cluster, released: &Path) {
+    let commands = [
+        "status",
+        "range ls",
+        "range check",
+        "node stats",
+        "balance pause",
+        "balance resume",
+    ];
+    for binary in [released, &flotilla()] {
+        for at in [0, cluster.nodes.len() - 1] {
+            for command in commands {
+                succeed(binary, cluster, at, &command.split(' ').collect::<Vec<_>>());
+            }
+        }
+    }
+}
+
+/// Checks that the earlier release refuses the upgraded data directory, and leaves it usable.
+fn is_refused_by(release: Release, binary: PathBuf, node: &mut Node) {
+    assert!(node.stop().success());
+    node.binary = Some(binary);
+    node.spawn();
+    wait_until("the earlier release exits", || node.has_ended());
+    assert_eq!(node.bury().code(), Some(73), "{}", log(node));
+    let reason = match release {
+        Release::E9c6b76 => "a newer version of flotilla ran here",
+        Release::C145072 => "has format 2, this version reads up to 1",
+    };
+    assert!(log(node).contains(reason), "{}", log(node));
     node.binary = None;
     node.spawn();
     node.wait_ready();

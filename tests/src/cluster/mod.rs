@@ -176,8 +176,13 @@ pub fn run(arguments: &[&str]) -> String {
 
 /// What the command line says of the cluster whose certificates lie in `dir`, when it asks this node.
 pub fn ask(dir: &Path, node: &Node, words: &[&str]) -> Output {
+    ask_with(&flotilla(), dir, node, words)
+}
+
+/// Runs a command as [`ask`] does, but with the command line of another binary.
+pub fn ask_with(binary: &Path, dir: &Path, node: &Node, words: &[&str]) -> Output {
     let path = |name: &str| dir.join(name);
-    let mut command = Command::new(flotilla());
+    let mut command = Command::new(binary);
     command
         .args(words)
         .arg("--endpoints")

@@ -2,7 +2,7 @@
 //! show them; exit codes and their words.
 
 use super::dev::run;
-use super::surface::{quoted, require_none, section};
+use super::surface::{RELEASES, quoted, require_none, sections};
 use flotilla::exit::Code;
 use flotilla::options::TABLE;
 use std::path::Path;
@@ -66,7 +66,7 @@ fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
 #[test]
 fn every_command_takes_what_it_took() {
     let (mut command, mut help, mut missing) = ("", Vec::new(), Vec::new());
-    for line in section("Command line") {
+    for line in sections("Command line") {
         if line.starts_with('`') {
             command = quoted(line).expect("a command in backticks").0;
             let words = command.strip_prefix("flotilla").expect("our binary").trim_start();
@@ -94,7 +94,7 @@ fn every_key_of_the_configuration_file_is_still_one() {
         };
         key == "(no key)" || TABLE.iter().any(same)
     };
-    let lines = section("Configuration").filter(|line| line.starts_with("* "));
+    let lines = sections("Configuration").filter(|line| line.starts_with("* "));
     let missing: Vec<String> = lines.filter(|line| !is_there(line)).map(str::to_owned).collect();
     require_none(&missing);
 }
@@ -119,6 +119,8 @@ fn exit_codes_have_their_numbers_and_words() {
     ];
     let now = codes.map(|code| format!("* {} `{}`", code as u8, code.name()));
     let is_code = |line: &&str| line.starts_with("* ") && line.as_bytes()[2].is_ascii_digit();
-    let before: Vec<&str> = section("Exit codes").filter(is_code).collect();
-    assert_eq!(before, now);
+    for release in RELEASES {
+        let before: Vec<&str> = release.section("Exit codes").filter(is_code).collect();
+        assert_eq!(before, now, "{}", release.commit);
+    }
 }

@@ -1,7 +1,9 @@
-//! Two clusters of c145072 as they lay on disk, one killed and one stopped: this build starts them and finds every key.
+//! Starts the data directories of each release's sample clusters, one killed and one stopped, and reads every key.
 
 use super::dev::Dev;
+use super::surface::{C145072, E9C6B76, Release};
 use aws_lc_rs::digest::{SHA256, digest};
+use redis::Commands;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -10,9 +12,10 @@ use std::time::{Duration, SystemTime};
 /// Seconds since 1970 until which the certificates hold that were unpacked. `dev` makes new ones where there are none.
 const CERTIFICATES_HOLD: Duration = Duration::from_secs(1_860_000_000);
 
-/// The node files are nearly all holes, which `tar` makes again: 6 TiB of them take 16 MiB.
-fn unpack(folder: &Path) {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/c145072/data.tar.xz");
+/// The node files of c145072 are nearly all holes, which `tar` makes again: 6 TiB of them take 16 MiB.
+fn unpack(release: Release, folder: &Path) {
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{}/data.tar.xz", release.commit));
     let mut tar = Command::new("tar");
     let status = tar.arg("-xJf").arg(archive).current_dir(folder).status();
     assert!(status.expect("tar runs").success(), "tar and xz unpack it");
@@ -21,8 +24,10 @@ fn unpack(folder: &Path) {
 fn renew_certificates(data: &Path) {
     let now = SystemTime::UNIX_EPOCH.elapsed();
     if now.expect("a clock after 1970") > CERTIFICATES_HOLD {
-        for name in ["node-1", "node-2", "node-3", "client"] {
-            std::fs::remove_file(data.join(format!("{name}.crt"))).expect("it was unpacked");
+        let names = ["node-1", "node-2", "node-3", "node-4", "client"];
+        let files = names.map(|name| data.join(format!("{name}.crt")));
+        for file in files.iter().filter(|file| file.exists()) {
+            std::fs::remove_file(file).expect("it was unpacked");
         }
     }
 }
@@ -33,25 +38,37 @@ fn from_hex(text: &str) -> Vec<u8> {
     digits.map(byte).collect()
 }
 
-/// Keys with the hashes of their values.
-fn promised(folder: &Path) -> Vec<(Vec<u8>, Vec<u8>)> {
+/// A key that the sample clusters hold.
+struct Row {
+    key: Vec<u8>,
+    value_hash: Vec<u8>,
+    /// The answer of `PEXPIRETIME`, if the list records one.
+    deadline: Option<i64>,
+}
+
+fn promised(folder: &Path) -> Vec<Row> {
     let text = std::fs::read_to_string(folder.join("keys.jsonl")).expect("it was unpacked");
     let row = |line: &str| {
         let row: Value = serde_json::from_str(line).expect("a line is an object");
         let of = |name: &str| from_hex(row[name].as_str().expect("text"));
-        (of("key"), of("sha256"))
+        Row {
+            key: of("key"),
+            value_hash: of("sha256"),
+            deadline: row["pexpiretime"].as_i64(),
+        }
     };
     text.lines().map(row).collect()
 }
 
-/// Every key on the list through one node.
-fn require_all(port: u16, rows: &[(Vec<u8>, Vec<u8>)]) {
+/// Reads every key on the list through one node.
+fn require_all(port: u16, rows: &[Row]) {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");
-    let is_kept = |(key, hash): &&(Vec<u8>, Vec<u8>)| {
-        let mut get = redis::cmd("GET");
-        let value: Option<Vec<u8>> = get.arg(key).query(&mut connection).expect("an answer");
-        value.is_some_and(|value| digest(&SHA256, &value).as_ref() == hash)
+    let is_kept = |row: &&Row| {
+        let value: Option<Vec<u8>> = connection.get(&row.key).expect("an answer");
+        let has_deadline = |deadline| connection.pexpire_time(&row.key) == Ok(deadline);
+        value.is_some_and(|value| digest(&SHA256, &value).as_ref() == row.value_hash)
+            && row.deadline.is_none_or(has_deadline)
     };
     let kept = rows.iter().filter(is_kept).count();
     assert_eq!(
@@ -61,25 +78,41 @@ fn require_all(port: u16, rows: &[(Vec<u8>, Vec<u8>)]) {
     );
 }
 
-fn opens_whole(name: &str) {
+fn opens_whole(release: Release, name: &str) {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    unpack(folder.path());
+    unpack(release, folder.path());
     let rows = promised(folder.path());
     assert!(rows.len() > 600, "only {} keys in the list", rows.len());
     renew_certificates(&folder.path().join(name));
+    let options: Vec<&str> = release
+        .dev_options
+        .split(' ')
+        .chain(["--data-dir", name])
+        .collect();
     for start in ["first", "second"] {
-        let dev = Dev::start(folder.path(), &["--data-dir", name]);
+        let dev = Dev::start(folder.path(), &options);
+        // Node 4 of e9c6b76's clusters has left.
         (0..3).for_each(|node| require_all(dev.resp_port + node, &rows));
         assert_eq!(dev.stop().code(), Some(0), "{start} start");
     }
 }
 
 #[test]
-fn data_of_a_killed_cluster_opens_whole() {
-    opens_whole("killed");
+fn data_of_a_killed_cluster_of_c145072_opens_whole() {
+    opens_whole(C145072, "killed");
 }
 
 #[test]
-fn data_of_a_stopped_cluster_opens_whole() {
-    opens_whole("stopped");
+fn data_of_a_stopped_cluster_of_c145072_opens_whole() {
+    opens_whole(C145072, "stopped");
+}
+
+#[test]
+fn data_of_a_killed_cluster_of_e9c6b76_opens_whole() {
+    opens_whole(E9C6B76, "killed");
+}
+
+#[test]
+fn data_of_a_stopped_cluster_of_e9c6b76_opens_whole() {
+    opens_whole(E9C6B76, "stopped");
 }

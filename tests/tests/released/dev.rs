@@ -4,8 +4,9 @@ use flotilla_tests::cluster::flotilla;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A cluster of three nodes in one process.
+/// A cluster in one process.
 pub(super) struct Dev {
     child: Child,
     /// Where the first node serves Redis clients; the others follow.
@@ -17,17 +18,18 @@ pub(super) struct Dev {
 impl Dev {
     /// Starts it in `folder` and waits until it is ready. Ports that are taken end it at once; others are tried then.
     pub(super) fn start(folder: &Path, more: &[&str]) -> Dev {
-        let begin = std::process::id() as usize * 97;
+        static STARTED: AtomicUsize = AtomicUsize::new(0);
+        let begin = std::process::id() as usize * 97 + STARTED.fetch_add(1, Ordering::Relaxed) * 1000;
         let bases = (0..20).map(|turn| 12_000 + ((begin + turn * 50) % 19_000) as u16);
         bases
             .filter_map(|base| Dev::start_on(base, folder, more))
             .next()
-            .expect("a cluster of c145072's shape starts")
+            .expect("one of twenty sets of ports is free")
     }
 
     /// Nodes take every tenth port from `base` for QUIC, the ones behind those for HTTP.
     fn start_on(base: u16, folder: &Path, more: &[&str]) -> Option<Dev> {
-        let (http_port, resp_port) = (base + 1, base + 30);
+        let (http_port, resp_port) = (base + 1, base + 40);
         let mut child = Command::new(flotilla())
             .args(["dev", "--quic-port", &base.to_string()])
             .args(["--http-port", &http_port.to_string()])

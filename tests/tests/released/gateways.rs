@@ -1,9 +1,10 @@
 //! What a running cluster serves: Redis commands and their errors, HTTP routes, metrics; and with the commands of `json`, all of
 //! it on one `flotilla dev`.
 
-use super::dev::Dev;
+use super::dev::{Dev, run};
 use super::json;
-use super::surface::{quoted, require_none, section};
+use super::surface::{C145072, E9C6B76, Release, quoted, require_none};
+use flotilla_tests::cluster::wait_until;
 use redis::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -11,7 +12,7 @@ use std::net::TcpStream;
 
 /// The head and the body of an answer to `GET path`.
 fn fetch(port: u16, path: &str) -> (String, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a running node listens");
+    let mut stream = connect(port);
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("a request is taken");
     let mut answer = String::new();
@@ -21,8 +22,8 @@ fn fetch(port: u16, path: &str) -> (String, String) {
 }
 
 /// Routes that answer otherwise than they did. Those that there were not may have come.
-fn missing_routes(port: u16) -> Vec<String> {
-    let routes = section("HTTP").filter(|line| line.starts_with("* `/"));
+fn missing_routes(release: Release, port: u16) -> Vec<String> {
+    let routes = release.section("HTTP").filter(|line| line.starts_with("* `/"));
     let is_lost = |line: &&str| {
         let (path, answer) = quoted(line).expect("a path in backticks");
         let (status, content) = answer.trim().split_once(' ').unwrap_or((answer.trim(), ""));
@@ -31,7 +32,9 @@ fn missing_routes(port: u16) -> Vec<String> {
     };
     let mut missing: Vec<String> = routes.filter(is_lost).map(str::to_owned).collect();
     let shown = fetch(port, "/readyz?verbose").1 + &fetch(port, "/livez?verbose").1;
-    let checks = section("HTTP").filter_map(|line| line.strip_prefix("* check "));
+    let checks = release
+        .section("HTTP")
+        .filter_map(|line| line.strip_prefix("* check "));
     missing.extend(
         checks
             .filter(|check| !shown.contains(check))
@@ -61,9 +64,9 @@ fn metrics(page: &str) -> BTreeMap<String, (String, BTreeSet<String>)> {
     found
 }
 
-fn missing_metrics(port: u16) -> Vec<String> {
+fn missing_metrics(release: Release, port: u16) -> Vec<String> {
     let now = metrics(&fetch(port, "/metrics").1);
-    let lines = section("Metrics").filter(|line| line.starts_with("* "));
+    let lines = release.section("Metrics").filter(|line| line.starts_with("* "));
     let is_there = |line: &&str| {
         let (name, rest) = quoted(line).expect("a name in backticks");
         let (kind, labels) = rest.trim().split_once(' ').expect("a type and labels");
@@ -103,9 +106,11 @@ fn described(info: &Value) -> Option<String> {
     ))
 }
 
-fn missing_commands(port: u16, connection: &mut redis::Connection) -> Vec<String> {
+fn missing_commands(release: Release, port: u16, connection: &mut redis::Connection) -> Vec<String> {
     let mut missing = Vec::new();
-    let lines = section("Redis protocol").take_while(|line| !line.starts_with("Errors"));
+    let lines = release
+        .section("Redis protocol")
+        .take_while(|line| !line.starts_with("Errors"));
     for line in lines.filter(|line| line.starts_with("* ")) {
         let (name, _) = quoted(line).expect("a name in backticks");
         let mut ask = redis::cmd("COMMAND");
@@ -115,17 +120,21 @@ fn missing_commands(port: u16, connection: &mut redis::Connection) -> Vec<String
         if now.as_deref() != Some(old) {
             missing.push(format!("{line}\n    now {now:?}"));
         }
-        let is_unknown =
-            |part: &&str| first_line(port, &format!("{name} {part}")).contains("unknown subcommand");
+        let is_unknown = |part: &&str| {
+            first_line(&connect(port), &format!("{name} {part}")).contains("unknown subcommand")
+        };
         let lost = parts.split_whitespace().filter(is_unknown);
         missing.extend(lost.map(|part| format!("`{name} {part}`")));
     }
     missing
 }
 
+fn connect(port: u16) -> TcpStream {
+    TcpStream::connect(("127.0.0.1", port)).expect("a running node listens")
+}
+
 /// The first line of the answer to a command, sent as a client sends it.
-fn first_line(port: u16, command: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a running node listens");
+fn first_line(mut stream: &TcpStream, command: &str) -> String {
     let words: Vec<&str> = command.split(' ').collect();
     let words_sent = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
     let request = format!("*{}\r\n{}", words.len(), words_sent.collect::<String>());
@@ -135,28 +144,28 @@ fn first_line(port: u16, command: &str) -> String {
     line.trim_end_matches(['\r', '\n']).to_owned()
 }
 
-fn missing_errors(port: u16) -> Vec<String> {
-    let lines = section("Redis protocol").skip_while(|line| !line.starts_with("Errors"));
+fn missing_errors(release: Release, port: u16) -> Vec<String> {
+    let lines = release
+        .section("Redis protocol")
+        .skip_while(|line| !line.starts_with("Errors"));
     let pairs = lines.filter_map(|line| line.strip_prefix("* `")?.strip_suffix('`')?.split_once("` -> `"));
-    let is_lost = |(command, error): &(&str, &str)| {
-        let now = first_line(port, command);
+    let shared = connect(port);
+    let complaint = |(command, error): (&str, &str)| {
+        let now = match release.errors_share_a_connection {
+            true => first_line(&shared, command),
+            false => first_line(&connect(port), command),
+        };
         // The keys that follow were an example, and are the client's own now; and commands may come.
         let promised = format!("-{}", error.split(": {user7}").next().unwrap_or(error));
         let has_come = error.starts_with("ERR unknown command") && !now.starts_with("-ERR unknown command");
-        !has_come && !now.starts_with(&promised)
+        let is_lost = !has_come && !now.starts_with(&promised);
+        is_lost.then(|| format!("`{command}` -> `{error}`\n    now `{now}`"))
     };
-    let lost = pairs.filter(is_lost);
-    lost.map(|(command, error)| {
-        format!(
-            "`{command}` -> `{error}`\n    now `{}`",
-            first_line(port, command)
-        )
-    })
-    .collect()
+    pairs.filter_map(complaint).collect()
 }
 
 /// Names of fields that an answer lacks.
-fn missing_fields(connection: &mut redis::Connection) -> Vec<String> {
+fn missing_fields(release: Release, connection: &mut redis::Connection) -> Vec<String> {
     let mut missing = Vec::new();
     for (head, command) in [
         ("INFO fields: ", "INFO"),
@@ -170,7 +179,9 @@ fn missing_fields(connection: &mut redis::Connection) -> Vec<String> {
         let answer: Value = ask.query(connection).expect("an answer");
         let text = words(&answer).join("\n");
         let now: BTreeSet<&str> = text.lines().filter_map(|line| line.split(':').next()).collect();
-        let fields = section("Redis protocol").find_map(|line| line.strip_prefix(head));
+        let fields = release
+            .section("Redis protocol")
+            .find_map(|line| line.strip_prefix(head));
         let fields = fields.expect("the list has this line").split(' ');
         let lost = fields.filter(|field| !now.contains(field));
         missing.extend(lost.map(|field| format!("{command}: no {field}")));
@@ -178,8 +189,7 @@ fn missing_fields(connection: &mut redis::Connection) -> Vec<String> {
     missing
 }
 
-#[test]
-fn a_running_cluster_serves_what_it_served() {
+fn serves_what_it_served(release: Release) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(folder.path(), &[]);
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", dev.resp_port)).expect("an address");
@@ -191,13 +201,28 @@ fn a_running_cluster_serves_what_it_served() {
         .arg("text")
         .query::<()>(&mut connection)
         .expect("writes are taken");
-    let mut missing = json::missing_files(folder.path());
-    missing.extend(json::missing_output(folder.path()));
-    missing.extend(missing_commands(dev.resp_port, &mut connection));
-    missing.extend(missing_errors(dev.resp_port));
-    missing.extend(missing_fields(&mut connection));
-    missing.extend(missing_routes(dev.http_port));
-    missing.extend(missing_metrics(dev.http_port));
+    // `ops ls` shows its fields only if there is an operation. At least one of these two transfers is one.
+    for node in [1, 2] {
+        let transfer = format!("range transfer-leader 2 --to {node} --wait");
+        wait_until(&transfer, || run(folder.path(), &transfer).status.success());
+    }
+    let mut missing = json::missing_files(release, folder.path());
+    missing.extend(json::missing_output(release, folder.path()));
+    missing.extend(missing_commands(release, dev.resp_port, &mut connection));
+    missing.extend(missing_errors(release, dev.resp_port));
+    missing.extend(missing_fields(release, &mut connection));
+    missing.extend(missing_routes(release, dev.http_port));
+    missing.extend(missing_metrics(release, dev.http_port));
     assert_eq!(dev.stop().code(), Some(0), "after SIGTERM");
     require_none(&missing);
+}
+
+#[test]
+fn a_running_cluster_serves_what_c145072_served() {
+    serves_what_it_served(C145072);
+}
+
+#[test]
+fn a_running_cluster_serves_what_e9c6b76_served() {
+    serves_what_it_served(E9C6B76);
 }

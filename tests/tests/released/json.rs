@@ -1,7 +1,7 @@
 //! What the commands print: paths and types of their JSON, columns of their tables, exit codes; the files that `dev` makes.
 
 use super::dev::run;
-use super::surface::{quoted, section};
+use super::surface::{Release, quoted};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Output;
@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 /// How long a command may need until it shows everything: loads and audits come with time.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Files of c145072 that the cluster did not make.
-pub(super) fn missing_files(folder: &Path) -> Vec<String> {
-    let files = section("Files").filter_map(quoted).map(|(file, _)| file);
+/// Files of the release that the cluster did not make.
+pub(super) fn missing_files(release: Release, folder: &Path) -> Vec<String> {
+    let files = release.section("Files").filter_map(quoted).map(|(file, _)| file);
     let missing = files.filter(|file| !folder.join(file).exists());
     missing
         .map(|file| format!("`flotilla dev` makes no {file}"))
@@ -115,8 +115,9 @@ fn broken(folder: &Path, command: &str, output: &Output, promise: &str) -> Vec<S
 }
 
 /// Everything that the commands on the list no longer print.
-pub(super) fn missing_output(folder: &Path) -> Vec<String> {
-    let lines: Vec<&str> = section("JSON of commands")
+pub(super) fn missing_output(release: Release, folder: &Path) -> Vec<String> {
+    let lines: Vec<&str> = release
+        .section("JSON of commands")
         .filter(|line| !line.is_empty())
         .collect();
     let mut missing = Vec::new();

@@ -1,8 +1,9 @@
-//! What commit c145072 promised, held against the build at hand: its surface, programs against its crates, and the data of two
-//! of its clusters. The files lie in `tests/released`; they are not changed any more.
+//! Checks this build against what the releases c145072 and e9c6b76 promised: their surface, programs that use
+//! their crates, and the data of their clusters. The files are in `tests/released` and are never changed.
 //!
-//! Additions are fine. What is missing or different fails by its name; what no longer compiles, in `items.rs` or `program.rs`,
-//! is a public item of a crate that programs outside may use. An old form stays and may be marked as deprecated.
+//! Additions are allowed, except for members of exhaustive types. A test names each thing that is missing or
+//! different. A compile error in the `items` modules or in `program.rs` means that a public item changed in a way
+//! that breaks other programs. Keep the old form, and mark it as deprecated if there is a better one.
 
 mod command_line;
 mod data;
@@ -13,8 +14,13 @@ mod native;
 mod program;
 mod surface;
 
-/// Every public item of the crates, used as it was: only compiled.
+/// Uses every public item that the crates had at c145072. It is only compiled.
 #[allow(clippy::all, dead_code, deprecated, elided_lifetimes_in_paths, unused)]
 #[allow(unused_qualifications)]
 #[path = "../../released/c145072/items.rs"]
-mod items;
+mod items_c145072;
+
+#[allow(clippy::all, clippy::pedantic, deprecated, elided_lifetimes_in_paths, unused)]
+#[allow(unused_qualifications)]
+#[path = "../../released/e9c6b76/items/mod.rs"]
+mod items_e9c6b76;

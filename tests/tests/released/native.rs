@@ -1,7 +1,7 @@
 //! The words of the native protocol and of the nodes among themselves: numbers of variants and the order of fields are what
 //! older programs read and write, so that new ones may only come behind them. Read from the sources: `postcard` knows no names.
 
-use super::surface::{quoted, require_none, section};
+use super::surface::{RELEASES, quoted, require_none, sections};
 use std::path::Path;
 
 fn source(path: &str) -> String {
@@ -50,10 +50,10 @@ fn complaint(source: &str, line: &str) -> Option<String> {
 #[test]
 fn older_programs_understand_the_native_protocol() {
     let protocol = source("node/client/src/protocol.rs") + &source("node/client/src/protocol/payload.rs");
-    let mut missing: Vec<String> = section("Native protocol")
+    let mut missing: Vec<String> = sections("Native protocol")
         .filter_map(|line| complaint(&protocol, line))
         .collect();
-    for line in section("Native protocol").filter(|line| line.contains(".rs: `")) {
+    for line in sections("Native protocol").filter(|line| line.contains(".rs: `")) {
         let (path, text) = line
             .trim_start_matches("* ")
             .split_once(": ")
@@ -66,7 +66,7 @@ fn older_programs_understand_the_native_protocol() {
 }
 
 #[test]
-fn nodes_speak_the_version_that_the_nodes_of_c145072_speak() {
+fn nodes_speak_the_version_that_the_nodes_of_both_releases_speak() {
     let hello = source("transport-quic/src/hello.rs");
     let line = hello.lines().find(|line| line.contains("const WIRE_VERSIONS:"));
     let line = line.expect("the versions stand in one line");
@@ -88,6 +88,8 @@ fn names_in_certificates_are_what_they_were() {
     ];
     for (name, value) in now {
         let line = format!("* {name} `\"{value}\"`");
-        assert!(section("Exit codes").any(|old| old == line), "{line}");
+        for release in RELEASES {
+            assert!(release.section("Exit codes").any(|old| old == line), "{line}");
+        }
     }
 }

@@ -1,15 +1,55 @@
-//! The list of what there was: `surface.md`, by sections and bullets.
+//! The releases, and the list of what each one offered (`surface.md`), by sections and bullets.
 
-/// The whole list.
-const SURFACE: &str = include_str!("../../released/c145072/surface.md");
+/// A release whose programs and data must keep working.
+#[derive(Clone, Copy)]
+pub(super) struct Release {
+    pub(super) commit: &'static str,
+    surface: &'static str,
+    /// Whether the Redis errors in the list were recorded on one connection, so that a command affects the next.
+    pub(super) errors_share_a_connection: bool,
+    /// The options with which `flotilla dev` made the sample clusters.
+    pub(super) dev_options: &'static str,
+}
 
-/// The lines of the section whose heading begins so.
-pub(super) fn section(heading: &str) -> impl Iterator<Item = &'static str> {
-    let wanted = format!("## {heading}");
-    let mut lines = SURFACE.lines().skip_while(move |line| !line.starts_with(&wanted));
-    let head = lines.next();
-    assert!(head.is_some(), "surface.md has no section `{heading}`");
-    lines.take_while(|line| !line.starts_with("## "))
+pub(super) const C145072: Release = Release {
+    commit: "c145072",
+    surface: include_str!("../../released/c145072/surface.md"),
+    errors_share_a_connection: false,
+    dev_options: "--nodes 3",
+};
+
+pub(super) const E9C6B76: Release = Release {
+    commit: "e9c6b76",
+    surface: include_str!("../../released/e9c6b76/surface.md"),
+    errors_share_a_connection: true,
+    dev_options: "--nodes 4 --storage-ring-bytes 64MiB --storage-memtable-bytes 16MiB",
+};
+
+pub(super) const RELEASES: [Release; 2] = [C145072, E9C6B76];
+
+impl Release {
+    /// Returns the lines of the section whose heading starts with `heading`.
+    pub(super) fn section(self, heading: &str) -> impl Iterator<Item = &'static str> + use<> {
+        let wanted = format!("## {heading}");
+        let mut lines = self
+            .surface
+            .lines()
+            .skip_while(move |line| !line.starts_with(&wanted));
+        let head = lines.next();
+        assert!(
+            head.is_some(),
+            "surface.md of {} has no section `{heading}`",
+            self.commit
+        );
+        lines.take_while(|line| !line.starts_with("## "))
+    }
+}
+
+/// Returns the lines of one section of every release.
+pub(super) fn sections(heading: &'static str) -> impl Iterator<Item = &'static str> {
+    RELEASES
+        .into_iter()
+        .flat_map(move |release| release.section(heading))
 }
 
 /// The text in the first pair of backticks, and what follows it.
@@ -21,7 +61,7 @@ pub(super) fn quoted(line: &str) -> Option<(&str, &str)> {
 pub(super) fn require_none(missing: &[String]) {
     assert!(
         missing.is_empty(),
-        "{} things of c145072 are gone or changed:\n{}",
+        "{} things that a release offered are gone or changed:\n{}",
         missing.len(),
         missing.join("\n")
     );
