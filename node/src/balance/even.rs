@@ -45,7 +45,7 @@ pub(super) fn replicas(board: &mut Board<'_>, plan: &mut Plan) {
             done[from] = true;
             continue;
         };
-        let (inputs, reason) = told(board, at, [from, to], load, &average);
+        let (inputs, reason) = describe(board, at, [from, to], ("replicas", load), &average);
         let inputs = inputs + &alternatives(board, at, from, to);
         let from = NodeId(board.nodes[from].id);
         let step = board.planned(at, OperationKind::MoveReplica { from }, to);
@@ -76,10 +76,10 @@ pub(super) fn leaders(board: &mut Board<'_>, plan: &mut Plan) {
             done[from] = true;
             continue;
         };
-        let (inputs, reason) = told(board, at, [from, to], load, &average);
+        let (inputs, reason) = describe(board, at, [from, to], ("leaders", load), &average);
         let inputs = inputs + &other_heirs(board, at, [from, to]);
         let step = board.planned(at, OperationKind::TransferLeader, to);
-        plan.begin(board, step, inputs, format!("as a leader, {reason}"));
+        plan.begin(board, step, inputs, reason);
     }
 }
 
@@ -239,12 +239,15 @@ fn other_heirs(board: &Board<'_>, at: usize, named: [usize; 2]) -> String {
     }))
 }
 
-/// What was known, and why something goes from one node to the other.
-fn told(
+/// The name of what is balanced, and how to read it from a node.
+type Measure = (&'static str, fn(&Site<'_>) -> Load);
+
+/// Returns the inputs and the reason of a step from one node to another.
+fn describe(
     board: &Board<'_>,
     at: usize,
     [from, to]: [usize; 2],
-    load: fn(&Site<'_>) -> Load,
+    (what, load): Measure,
     average: &Weight,
 ) -> (String, String) {
     let range = board.ranges[at].range;
@@ -254,19 +257,24 @@ fn told(
     let part = (0..PARTS.len()).max_by_key(ahead).unwrap_or_default();
     let beside = |weight: &Weight| words::beside(weight.parts[part], average.parts[part]);
     let inputs = format!(
-        "the range has {} and takes {} requests a second; of all {}, node {} has {}, and node {} {}",
+        "the range holds {} and serves {} requests per second",
         words::size(range.bytes),
-        range.requests,
-        PARTS[part],
-        from.id,
-        beside(&giver),
-        to.id,
-        beside(&taker),
+        range.requests
     );
-    let reason = format!(
-        "node {} has more {} than node {}, and no other range would even that out more",
-        from.id, PARTS[part], to.id
-    );
+    let (giver_id, taker_id) = (from.id, to.id);
+    let reason = match part {
+        0 => format!(
+            "{what}: node {giver_id} has {}, node {taker_id} has {}",
+            load(from).count,
+            load(to).count
+        ),
+        _ => format!(
+            "{what} by {}: node {giver_id} has {}, node {taker_id} has {}",
+            PARTS[part],
+            beside(&giver),
+            beside(&taker)
+        ),
+    };
     (inputs, reason)
 }
 

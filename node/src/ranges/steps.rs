@@ -142,7 +142,7 @@ pub(super) fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> St
             _ => arrive(&group, planned, newcomer).unwrap_or_else(|| {
                 match complete(planned.group, status, nodes) {
                     promotion @ Step::Change(_) => promotion,
-                    _ => done("it follows, and votes as soon as the voters are an odd number with it"),
+                    _ => done("added as a learner"),
                 }
             }),
         },
@@ -291,12 +291,13 @@ fn add(homes: &BTreeSet<NodeId>, nodes: &Nodes) -> Step {
         return Step::Nobody;
     };
     let near = match (neighbours(&node).first(), nodes.places[&node].first()) {
-        (Some(near), Some(Some(place))) => format!("{place} has {near} replicas of the range"),
-        _ => "it is as far from the others as any".to_owned(),
+        (Some(0), Some(Some(place))) => format!("no replica of the range is in `{place}` yet"),
+        (Some(near), Some(Some(place))) => format!("`{place}` holds only {near} of the range's replicas"),
+        _ => "no node is farther from the other replicas".to_owned(),
     };
     Step::Add(
         node,
-        format!("{near}, node {} has {replicas} of all ranges: the fewest", node.0),
+        format!("{near}, and node {} has the fewest replicas ({replicas})", node.0),
     )
 }
 
