@@ -232,7 +232,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
             shell::completions(&arguments);
             Ok(())
         }
-        Command::Man(arguments) => shell::man(&arguments),
+        Command::Man(arguments) => shell::man(&arguments, output),
     }
 }
 

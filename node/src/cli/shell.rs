@@ -2,10 +2,11 @@
 //! declarations that parse it.
 
 use super::Arguments;
-use super::output;
+use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
+use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -34,13 +35,17 @@ pub(super) fn completions(arguments: &CompletionArguments) {
     output::print_bytes(script.trim_ascii_end());
 }
 
-pub(super) fn man(arguments: &ManArguments) -> Result<(), Failure> {
+pub(super) fn man(arguments: &ManArguments, output: Format) -> Result<(), Failure> {
     let Some(directory) = &arguments.dir else {
         return first_page(&mut io::stdout().lock()).map_err(|error| unwritten("standard output", &error));
     };
     let shown = directory.display().to_string();
     std::fs::create_dir_all(directory).map_err(|error| unwritten(&shown, &error))?;
-    clap_mangen::generate_to(Arguments::command(), directory).map_err(|error| unwritten(&shown, &error))
+    clap_mangen::generate_to(Arguments::command(), directory).map_err(|error| unwritten(&shown, &error))?;
+    if output == Format::Json {
+        output::print(&json_list("ManualList", vec![json!({ "directory": shown })]));
+    }
+    Ok(())
 }
 
 fn first_page(out: &mut impl Write) -> io::Result<()> {
@@ -59,7 +64,7 @@ mod tests {
     fn every_command_has_a_page() {
         let directory = tempfile::tempdir().unwrap();
         let dir = Some(directory.path().join("man"));
-        man(&ManArguments { dir: dir.clone() }).unwrap();
+        man(&ManArguments { dir: dir.clone() }, Format::Table).unwrap();
         for page in [
             "flotilla.1",
             "flotilla-range-show.1",
