@@ -1,20 +1,25 @@
 //! `flotilla meta status` and `meta members`: the group that knows the nodes and ranges. Also how other commands ask it.
 
-use super::connect::{ConnectArguments, failure, with_client};
+use super::connect::{ConnectArguments, connect_to, failure, with_client};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
+use crate::balance::orders::{counted, is_majority, named};
 use crate::exit::{Code, Failure};
 use crate::meta::{Answer, KnownRange, NodeRecord, NodeState, Overview, Query};
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
+use multiraft::GroupId;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// How long `meta members` waits for a leader before it checks whether the group can elect one at all.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MetaCommand {
     /// Show what the group knows, and its last decisions.
     Status(StatusArguments),
-    /// List the group's own replicas.
+    /// List the group's own replicas; exit code 5 if it has no leader.
     Members(MembersArguments),
 }
 
@@ -38,16 +43,124 @@ pub(super) struct MembersArguments {
 }
 
 pub(super) fn run(command: &MetaCommand, output: Format) -> Result<(), Failure> {
-    let (watch, connection, journal, render): (_, _, _, fn(&Overview, u64, Format) -> String) = match command
-    {
-        MetaCommand::Status(of) => (&of.watch, &of.connection, of.decisions, render_status),
-        MetaCommand::Members(of) => (&of.watch, &of.connection, 0, render_members),
+    match command {
+        MetaCommand::Status(of) => of.watch.run(output, || {
+            let overview = with_client(&of.connection, async |client| {
+                overview(&client, of.decisions).await
+            })?;
+            output::print(&render_status(&overview, now(), output));
+            Ok(())
+        }),
+        MetaCommand::Members(of) => of.watch.run(output, || {
+            with_client(&of.connection, async |client| {
+                show_members(&client, &of.connection, output).await
+            })
+        }),
+    }
+}
+
+/// Prints the members as the leader knows them. Without a leader it prints them as a replica knows them, and
+/// then fails with the nodes that are missing.
+async fn show_members(client: &Client, connection: &ConnectArguments, output: Format) -> Result<(), Failure> {
+    let lost_majority = async {
+        tokio::time::sleep(ELECTION_TIMEOUT).await; // pace: a leader normally answers before this
+        match LocalMembers::read(client, connection).await {
+            Some(local) if !local.has_majority() => local,
+            _ => std::future::pending().await,
+        }
     };
-    watch.run(output, || {
-        let overview = with_client(connection, async |client| overview(&client, journal).await)?;
-        output::print(&render(&overview, now(), output));
-        Ok(())
-    })
+    let local = tokio::select! {
+        overview = overview(client, 0) => match overview {
+            Ok(overview) => {
+                output::print(&render_members(&members_of(&overview), output));
+                return Ok(());
+            }
+            Err(why) if why.code.is_retryable() => LocalMembers::read(client, connection).await.ok_or(why)?,
+            Err(why) => return Err(why),
+        },
+        local = lost_majority => local,
+    };
+    output::print(&render_members(&local.members, output));
+    Err(local.failure())
+}
+
+/// A replica of the meta group.
+struct MetaMember {
+    replica: u64,
+    node: u64,
+    address: String,
+    zone: String,
+    leads: bool,
+}
+
+/// The meta group's members according to one of its replicas, which needs no leader to answer.
+struct LocalMembers {
+    members: Vec<MetaMember>,
+    voters: usize,
+    /// The voters that the connected node cannot reach.
+    unreachable: Vec<u64>,
+}
+
+impl LocalMembers {
+    /// Asks the connected node, and then the other live nodes, until one has a replica of the group.
+    async fn read(client: &Client, connection: &ConnectArguments) -> Option<LocalMembers> {
+        let members_on = async |client: &Client| {
+            let replica = client.replica(GroupId::META.0).await.ok()??;
+            Some(replica.members).filter(|members| !members.is_empty())
+        };
+        let nodes = client.nodes().await.ok()?;
+        let mut found = members_on(client).await;
+        for node in nodes.iter().filter(|node| node.live) {
+            if found.is_none()
+                && let Ok(other) = connect_to(connection, node).await
+            {
+                found = members_on(&other).await;
+            }
+        }
+        let (found, row_of) = (found?, |id: u64| nodes.iter().find(|node| node.id == id));
+        let members = found.iter().map(|member| {
+            let row = row_of(member.node);
+            let zone = row.and_then(|row| row.labels.iter().find(|(name, _)| name == "zone"));
+            MetaMember {
+                replica: member.replica,
+                node: member.node,
+                address: row.map(|row| row.address.clone()).unwrap_or_default(),
+                zone: zone.map(|(_, zone)| zone.clone()).unwrap_or_default(),
+                leads: false,
+            }
+        });
+        let voters = found
+            .iter()
+            .filter(|member| member.votes || member.votes_outgoing);
+        let voters = voters.map(|member| member.node);
+        Some(LocalMembers {
+            members: members.collect(),
+            voters: voters.clone().count(),
+            unreachable: voters
+                .filter(|id| !row_of(*id).is_some_and(|row| row.live))
+                .collect(),
+        })
+    }
+
+    fn has_majority(&self) -> bool {
+        is_majority(self.voters - self.unreachable.len(), self.voters)
+    }
+
+    fn failure(&self) -> Failure {
+        let mut why = "no leader of the meta group answers, so this list may be out of date".to_owned();
+        if !self.unreachable.is_empty() {
+            why += &format!("; {} cannot be reached", named("node", &self.unreachable));
+        }
+        let hint = match self.has_majority() {
+            true => "try again in a few seconds; `flotilla status` shows what is missing".to_owned(),
+            false => format!(
+                "the group needs {} of its {}: start the missing nodes, or use `flotilla debug recover` if they are lost",
+                self.voters / 2 + 1,
+                counted(self.voters, "voter")
+            ),
+        };
+        Failure::new(Code::NotHealthy, why).hint(hint)
+    }
 }
 
 async fn overview(client: &Client, journal: u32) -> Result<Overview, Failure> {
@@ -188,7 +301,7 @@ fn node_json(node: &NodeRecord) -> Value {
     })
 }
 
-fn render_members(overview: &Overview, _now: u64, output: Format) -> String {
+fn members_of(overview: &Overview) -> Vec<MetaMember> {
     let meta = overview.meta.as_ref();
     let replicas = meta.iter().flat_map(|meta| meta.range.replicas.iter());
     let known = |id| overview.nodes.iter().find(|node| node.member.node == id);
@@ -197,14 +310,18 @@ fn render_members(overview: &Overview, _now: u64, output: Format) -> String {
             let zone = known.member.labels.get("zone").cloned();
             (known.member.addresses.quic.clone(), zone.unwrap_or_default())
         });
-        (
-            replica.0,
-            node.0,
+        MetaMember {
+            replica: replica.0,
+            node: node.0,
             address,
             zone,
-            meta.is_some_and(|meta| meta.leader == *node),
-        )
+            leads: meta.is_some_and(|meta| meta.leader == *node),
+        }
     });
+    members.collect()
+}
+
+fn render_members(members: &[MetaMember], output: Format) -> String {
     match output {
         Format::Table | Format::Wide => {
             let columns = [
@@ -214,21 +331,20 @@ fn render_members(overview: &Overview, _now: u64, output: Format) -> String {
                 ("ZONE", Align::Left),
                 ("LEADS", Align::Left),
             ];
-            let rows = members.map(|(replica, node, address, zone, leads)| {
-                let leads = if leads { "yes" } else { "" };
+            let rows = members.iter().map(|member| {
                 vec![
-                    replica.to_string(),
-                    node.to_string(),
-                    address,
-                    zone,
-                    leads.to_owned(),
+                    member.replica.to_string(),
+                    member.node.to_string(),
+                    member.address.clone(),
+                    member.zone.clone(),
+                    if member.leads { "yes" } else { "" }.to_owned(),
                 ]
             });
             table(&columns, rows.collect())
         }
         Format::Json => {
-            let item = |(replica, node, address, zone, leads)| json!({ "replica": replica, "node": node, "address": address, "zone": zone, "leads": leads });
-            json_list("MetaMemberList", members.map(item).collect())
+            let item = |it: &MetaMember| json!({ "replica": it.replica, "node": it.node, "address": it.address, "zone": it.zone, "leads": it.leads });
+            json_list("MetaMemberList", members.iter().map(item).collect())
         }
     }
 }
@@ -306,7 +422,7 @@ mod tests {
         let faces = [Format::Table, Format::Json].map(|output| {
             let (status, members) = (
                 render_status(&sample(), 260_000, output),
-                render_members(&sample(), 0, output),
+                render_members(&members_of(&sample()), output),
             );
             format!("{status}\n\n{members}")
         });
