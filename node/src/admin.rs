@@ -4,6 +4,7 @@
 mod heat;
 pub(crate) mod inquiry;
 mod leaders;
+pub(crate) mod orders;
 mod page;
 pub(crate) mod past;
 pub(crate) mod problems;
@@ -21,9 +22,9 @@ use crate::cluster::clocks::wall_clock;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
 use crate::descriptor::RangeDescriptor;
-use crate::gateway::native::{Admin, Done};
+use crate::gateway::native::{Admin, Done, Ordered};
 use crate::health::{Health, Kind};
-use crate::meta::{Failed, Fleet, Ids, Member, MetaClient, NodeState, Placement, Refused};
+use crate::meta::{Command, Failed, Fleet, Ids, Member, MetaClient, NodeState, Placement, Refused};
 use crate::metrics::Metrics;
 use crate::options::NodeOptions;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
@@ -42,6 +43,7 @@ use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId};
 use past::Past;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 use store_redb::Store;
@@ -70,6 +72,7 @@ pub(crate) struct Overview {
     pub(crate) audits: Arc<Audits>,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) gatherer: Arc<Gatherer>,
+    pub(crate) orders: Arc<orders::OrderState>,
     pub(crate) view: View,
     pub(crate) transport: Weak<Transport>,
     pub(crate) health: Arc<Health>,
@@ -241,13 +244,29 @@ impl Admin for Overview {
         self.clocks.rows()
     }
 
-    fn picture(&self, done: Done) {
-        let gatherer = self.gatherer.clone();
+    fn order(
+        self: Arc<Self>,
+        client: Option<SocketAddr>,
+        command: Command,
+        timeout: Duration,
+        done: Ordered,
+    ) {
+        self.runtime.clone().spawn(async move {
+            let outcome = tokio::time::timeout(timeout, self.check_and_order(client, command)).await;
+            done(outcome.unwrap_or(multiraft::Outcome::Unknown));
+        });
+    }
+
+    fn picture(&self, client: Option<SocketAddr>, done: Done) {
+        let (gatherer, orders) = (self.gatherer.clone(), self.orders.clone());
         self.runtime.spawn(async move {
             done(match gatherer.picture().await {
-                Ok(picture) => Response::Picture(
-                    postcard::to_stdvec(&picture).expect("plain data always has a byte form"),
-                ),
+                Ok(picture) => {
+                    client
+                        .into_iter()
+                        .for_each(|client| orders.remember(client, &picture));
+                    Response::Picture(picture.encode())
+                }
                 Err(Failed::Refused(Refused::Undecodable)) => {
                     let why = "the meta group is led by a node of an older version: upgrade all nodes first";
                     Response::Rejected(Rejection::BadRequest(why.to_owned()))

@@ -1,7 +1,7 @@
 //! Puts the picture together: the map and what is under way from the meta group, who is there from heartbeats, how much ranges are used
 //! from their leaders.
 
-use super::picture::{Health, Node, Picture, Range};
+use super::picture::{Health, NO_ANSWER, Node, Picture, Range};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::{self, Usage, UsageSource, Usual};
 use crate::cluster::{fitness, gossip, live_peers};
@@ -33,7 +33,9 @@ pub(crate) struct Gatherer {
 impl Gatherer {
     /// The picture as it is now.
     pub(crate) async fn picture(&self) -> Result<Picture, Failed> {
-        let (overview, placement) = tokio::try_join!(self.client.overview(0), self.client.placement())?;
+        let client = &self.client;
+        let (overview, placement, maintenance) =
+            tokio::try_join!(client.overview(0), client.placement(), client.maintenance())?;
         let map = self.map(overview.summary.map_version).await?;
         let mut nodes: BTreeMap<u64, Node> = overview
             .nodes
@@ -43,9 +45,11 @@ impl Gatherer {
         self.doubt_deaths(&mut nodes).await;
         let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
         picture.dead_after = self.dead_after.as_secs();
+        picture.set_maintenance(maintenance, |id| self.silence(NodeId(id)).as_secs());
         let told = self.used().await;
         let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
         add_usage(&mut picture, &mut usual, told, Instant::now());
+        mark_unresponsive(&mut picture);
         Ok(picture)
     }
 
@@ -60,6 +64,12 @@ impl Gatherer {
         Ok(map)
     }
 
+    /// Returns the time since the node's last heartbeat, or since the start of this process if there was none.
+    fn silence(&self, node: NodeId) -> Duration {
+        let last = self.heartbeats.borrow().get(&node).map(|heard| heard.asked);
+        last.unwrap_or(self.started).elapsed()
+    }
+
     fn node_of(&self, record: NodeRecord) -> Node {
         let id = record.member.node;
         let heard = self.heartbeats.borrow().get(&id).copied();
@@ -70,10 +80,7 @@ impl Gatherer {
                 .is_some_and(|transport| transport.is_up(id))
         };
         let is_there = id == self.node || is_linked();
-        let silent = match heard {
-            Some(heard) => heard.asked.elapsed(),
-            None => self.started.elapsed(),
-        };
+        let silent = self.silence(id);
         let health = match silent {
             _ if is_there => Health::Live,
             _ if silent < self.dead_after => Health::Silent(silent.as_secs()),
@@ -129,6 +136,16 @@ impl Gatherer {
             }
         }
         used
+    }
+}
+
+/// Marks linked nodes that did not report their usage, so that they get no leaders or replicas. A node that
+/// was just killed leads nothing, and would otherwise be the first choice.
+pub(super) fn mark_unresponsive(picture: &mut Picture) {
+    for (id, node) in &mut picture.nodes {
+        if node.health == Health::Live && node.unfit.is_empty() && !picture.held.contains_key(id) {
+            node.unfit = NO_ANSWER.to_owned();
+        }
     }
 }
 

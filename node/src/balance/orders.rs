@@ -1,9 +1,12 @@
-//! What operators order, weighed against the picture before anything is sent: a dry run and the order itself are refused alike. The
-//! meta group refuses only what cannot be at all (`meta/nodes.rs`, `meta/operations.rs`).
+//! Checks an operator's order against the picture, so that a dry run and the order itself are refused alike.
+//! `submit.rs` then sends the order with the condition that the checked state still holds.
 
+mod conditions;
 mod nodes;
 mod ranges;
 mod rules;
+mod submit;
+mod unconditional;
 
 use super::board::lacks;
 use super::picture::{Health, Node, Picture, Range};
@@ -13,8 +16,12 @@ use crate::exit::{Code, Failure};
 use crate::meta::{Command, JournalKind, NodeState, Refused, Settings};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+pub use conditions::condition_for;
 pub use rules::Rules;
+pub use submit::{Channel, Submitted, operation_of, submit};
+pub(crate) use unconditional::Baseline;
 
 /// Nodes or ranges that a sentence names.
 const NAMED_MAX: usize = 8;
@@ -39,6 +46,13 @@ pub enum Order {
         node: u64,
         /// What.
         wish: Wish,
+    },
+    /// Drains a node for a limited time, during which its replicas are not replaced.
+    Maintain {
+        /// The node's ID.
+        node: u64,
+        /// The duration from now on.
+        duration: Duration,
     },
     /// Labels of a node.
     Label {
@@ -78,6 +92,11 @@ pub enum Change {
     },
     /// The range takes the keys of its right neighbour, which ends.
     Merge,
+    /// Merges the right neighbour into the range, but only if the neighbour is still this one.
+    MergeWith {
+        /// The neighbour's ID.
+        right: u64,
+    },
 }
 
 /// What is to become of a node.
@@ -126,6 +145,7 @@ pub fn weigh(picture: &Picture, order: &Order) -> Result<Decision, Failure> {
             change,
         } => ranges::weigh(picture, *range, *generation, *change),
         Order::Node { node, wish } => nodes::weigh(picture, *node, *wish),
+        Order::Maintain { node, duration } => nodes::maintain(picture, *node, *duration),
         Order::Label { node, labels } => nodes::label(picture, *node, labels),
         Order::Rules(rules) => rules::weigh(picture, rules),
     }
@@ -141,7 +161,7 @@ pub fn refusal(picture: &Picture, order: &Order, why: &Failure) -> Command {
                 Change::Remove { from } => format!("remove-replica on node {from}"),
                 Change::Move { from, to: node } => format!("move-replica from node {from} to {}", to(node)),
                 Change::Lead { to: node } => format!("transfer-leader to {}", to(node)),
-                Change::Merge => "merge".to_owned(),
+                Change::Merge | Change::MergeWith { .. } => "merge".to_owned(),
             };
             (JournalKind::Operation, format!("range {range}: {what}"))
         }
@@ -149,6 +169,7 @@ pub fn refusal(picture: &Picture, order: &Order, why: &Failure) -> Command {
             let wish = format!("{wish:?}").to_lowercase();
             (JournalKind::Node, format!("node {node}: {wish}"))
         }
+        Order::Maintain { node, .. } => (JournalKind::Node, format!("node {node}: drain for maintenance")),
         Order::Label { node, .. } => (JournalKind::Node, format!("node {node}: other labels")),
         Order::Rules(_) => (
             JournalKind::Settings,
@@ -170,6 +191,16 @@ pub fn after(picture: &Picture, command: &Command) -> Picture {
     match command {
         Command::SetNode { node, state, .. } => {
             then.nodes.entry(node.0).and_modify(|node| node.state = *state);
+        }
+        Command::Maintain { node, .. } => {
+            then.nodes
+                .entry(node.0)
+                .and_modify(|node| node.state = NodeState::Draining);
+        }
+        Command::Stay { node } => {
+            then.nodes
+                .entry(node.0)
+                .and_modify(|node| node.state = NodeState::Joined);
         }
         Command::Label { node, labels } => {
             then.nodes.entry(node.0).and_modify(|node| relabel(node, labels));
@@ -244,6 +275,18 @@ pub(crate) fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{plural}")
 }
 
+/// Formats a duration in its two largest units: `45s`, `1m 30s`, `2h`.
+pub(crate) fn spoken(duration: Duration) -> String {
+    let seconds = duration.as_millis().div_ceil(1000);
+    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
+        (0, 0, seconds) => format!("{seconds}s"),
+        (0, minutes, 0) => format!("{minutes}m"),
+        (0, minutes, seconds) => format!("{minutes}m {seconds}s"),
+        (hours, 0, _) => format!("{hours}h"),
+        (hours, minutes, _) => format!("{hours}h {minutes}m"),
+    }
+}
+
 fn conflict(why: impl Into<String>) -> Failure {
     Failure::new(Code::Conflict, why)
 }
@@ -290,6 +333,9 @@ fn check_room(now: &Picture, then: &Picture) -> Result<(), Failure> {
     let rule = usize::from(then.settings.replicas);
     let data = now.ranges.iter().filter(|(id, _)| GroupId(**id) != GroupId::META);
     let most = data.map(|(_, range)| range.homes.len()).max().unwrap_or_default();
+    // Ranges may still be growing onto the nodes that can have replicas, as just after `--replicas 5`.
+    let can_host = |(id, node): &(&u64, &Node)| obstacle(&now.settings, **id, node).is_none();
+    let most = most.max(now.nodes.iter().filter(can_host).count());
     let needed = match then.settings.replicas > now.settings.replicas {
         true => rule,
         false => rule.min(most),
@@ -298,16 +344,26 @@ fn check_room(now: &Picture, then: &Picture) -> Result<(), Failure> {
         .nodes
         .iter()
         .filter(|(_, node)| node.state != NodeState::Left);
-    let obstacles = present
+    let unfit: Vec<(&u64, &Node)> = present
         .clone()
-        .filter_map(|(id, node)| obstacle(&then.settings, *id, node));
-    let obstacles: Vec<String> = obstacles.collect();
-    let hosts = present.count() - obstacles.len();
+        .filter(|(id, node)| obstacle(&then.settings, **id, node).is_some())
+        .collect();
+    let hosts = present.count() - unfit.len();
     if hosts >= needed {
         return Ok(());
     }
-    let why =
-        format!("{needed} replicas of a range need as many nodes, and only {hosts} could have one then");
+    // The node that this order would take out is not leaving, because the order is refused.
+    let others = unfit
+        .into_iter()
+        .filter(|(id, node)| now.nodes[*id].state == node.state);
+    let obstacles: Vec<String> = others
+        .filter_map(|(id, node)| obstacle(&then.settings, *id, node))
+        .collect();
+    let why = format!(
+        "{} would be left for {}",
+        counted(hosts, "node"),
+        counted(needed, "replica")
+    );
     let hint = match then.settings.require.is_empty() {
         true => {
             "add a node first (`flotilla start --join`), or have fewer replicas (`flotilla balance rules --replicas`)"
@@ -327,5 +383,7 @@ fn aside(reasons: &[String]) -> String {
     }
 }
 
+#[cfg(test)]
+mod race_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -22,6 +22,42 @@ pub struct Picture {
     pub held: BTreeMap<u64, u64>,
     /// Seconds of silence after which a node counts as lost.
     pub dead_after: u64,
+    /// The end of each announced maintenance in milliseconds since 1970, by node. An entry is in force until
+    /// the scheduler removes it. Sent after the other fields: see [`Picture::encode`].
+    #[serde(skip)]
+    pub maintenance: BTreeMap<u64, u64>,
+}
+
+/// The value of [`Node::unfit`] for a node that has a link but did not answer. A link outlives a killed
+/// process by seconds.
+pub const NO_ANSWER: &str = "it does not answer";
+
+impl Picture {
+    /// Returns the bytes for the command line. Newer fields follow the original format, because older command
+    /// lines ignore trailing bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(&(self, &self.maintenance)).expect("plain data always has a byte form")
+    }
+
+    /// Decodes the picture of a node of this or an older version. Returns `None` if the bytes are invalid.
+    pub fn decode(bytes: &[u8]) -> Option<Picture> {
+        let (mut picture, rest): (Picture, _) = postcard::take_from_bytes(bytes).ok()?;
+        if !rest.is_empty() {
+            picture.maintenance = postcard::from_bytes(rest).ok()?;
+        }
+        Some(picture)
+    }
+
+    /// Records the announced maintenance. A node in maintenance never counts as lost, only as silent for
+    /// `silent_seconds`.
+    pub fn set_maintenance(&mut self, maintenance: BTreeMap<u64, u64>, silent_seconds: impl Fn(u64) -> u64) {
+        for (id, node) in &mut self.nodes {
+            if node.health == Health::Dead && maintenance.contains_key(id) {
+                node.health = Health::Silent(silent_seconds(*id));
+            }
+        }
+        self.maintenance = maintenance;
+    }
 }
 
 /// A node.

@@ -123,8 +123,8 @@ impl Board<'_> {
     }
 }
 
-/// The replica whose loss hurts least: it does not vote, others are in its place, and its node has much to do. Not the leader, if it can be
-/// helped.
+/// Returns the replica whose removal hurts least. In order of importance: it does not vote, its node is drained
+/// and may stop, other replicas are in its zone, it does not lead, and its node has much to do.
 fn least_useful(board: &Board<'_>, at: usize) -> usize {
     let placed = &board.ranges[at];
     let use_of = |home: &usize| {
@@ -132,7 +132,8 @@ fn least_useful(board: &Board<'_>, at: usize) -> usize {
         let crowd = board.crowd(at, *home, node.place);
         let leads = placed.leader == Some(*home);
         let burden = burden(&node.replicas.weight, &placed.replica);
-        (!board.votes(at, *home), crowd, !leads, burden, *home)
+        let may_stop = node.node.state == NodeState::Draining;
+        (!board.votes(at, *home), may_stop, crowd, !leads, burden, *home)
     };
     let worst = placed.homes.iter().copied().max_by_key(use_of);
     worst.expect("it has more than it should")
@@ -173,7 +174,7 @@ fn begin(board: &mut Board<'_>, plan: &mut Plan, need: &Need) -> bool {
             match board.ranges[at].homes.len() > board.wanted(at) {
                 true => enough(board, at),
                 false =>
-                    "no node is free, and the other replicas bear as many failures without it".to_owned(),
+                    "no node is free, and the other replicas tolerate as many failures without it".to_owned(),
             }
         );
         plan.begin(board, step, known(board, at, &[from]), reason);
@@ -320,7 +321,7 @@ fn lost(board: &Board<'_>, at: usize, live: usize) -> String {
         false => "is no majority: it takes no writes, and its replicas cannot be changed",
     };
     format!(
-        "only {live} of its {} is there, which {sure}. Start {} again; if that cannot be, `flotilla debug recover` goes on with what there is",
+        "the range has {live} of {} available, which {sure}. Start {} again; if that cannot be, `flotilla debug recover` goes on with what there is",
         words::count(homes.len(), "replica"),
         words::nodes(down.map(|home| board.nodes[*home].id))
     )

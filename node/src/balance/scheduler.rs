@@ -8,7 +8,8 @@ use super::plan::{Blocked, plan};
 use super::{orders, words};
 use crate::cluster::clocks::wall_clock;
 use crate::meta::{
-    Command, Ending, Failed, JournalKind, MetaClient, NodeState, Operation, OperationKind, Planned, Refused,
+    Answer, Command, Ending, Failed, JournalKind, MetaClient, NodeState, Operation, OperationKind, Planned,
+    Refused,
 };
 use crate::view::View;
 use multiraft::{GroupId, NodeId};
@@ -205,18 +206,7 @@ impl Planner {
         begun: &mut Begun,
         (now, wall): (Instant, u64),
     ) -> Result<(), Failed> {
-        for operation in &picture.running {
-            if let Some(why) = hopeless(&picture, operation, wall) {
-                match self.client.end(operation.id, Ending::Failed, why).await {
-                    Ok(()) | Err(Failed::Refused(_)) => {} // it has ended meanwhile
-                    Err(why) => return Err(why),
-                }
-            }
-        }
-        for (id, why) in begun.gone(&picture, now) {
-            self.client.set_node(NodeId(id), NodeState::Left, why).await?;
-            tracing::info!(node = id, "a node has left the cluster, and may be switched off");
-        }
+        self.end_what_is_over(&picture, begun, (now, wall)).await?;
         begun.forget_old(now);
         begun.mark(&mut picture, now);
         if picture.settings.ranges == 0 {
@@ -236,20 +226,70 @@ impl Planner {
             if balances && begun.last.contains_key(&group.0) {
                 continue;
             }
-            match self.client.begin(planned.clone()).await {
-                Ok(_) if balances => {
+            let answer = self.order(&picture, &Command::Begin(planned.clone())).await?;
+            match answer {
+                Some(Answer::Begun(_)) if balances => {
                     begun.last.insert(group.0, now);
                     if let OperationKind::MoveReplica { .. } = kind {
                         begun.moves.entry(group.0).or_default().push_back(now);
                     }
                 }
-                Ok(id) => drop(begun.repairs.insert(id, planned)),
-                // The map has changed since, or will: the next look plans anew.
-                Err(Failed::Refused(Refused::Busy { .. } | Refused::Stale { .. } | Refused::Unfit(_))) => {}
-                Err(why) => return Err(why),
+                Some(Answer::Begun(id)) => drop(begun.repairs.insert(id, planned)),
+                _ => {}
             }
         }
         Ok(())
+    }
+
+    /// Ends operations that cannot succeed, decommissions that are complete, and maintenance that is over.
+    async fn end_what_is_over(
+        &self,
+        picture: &Picture,
+        begun: &mut Begun,
+        (now, wall): (Instant, u64),
+    ) -> Result<(), Failed> {
+        for operation in &picture.running {
+            if let Some(reason) = hopeless(picture, operation, wall) {
+                let (id, ending) = (operation.id, Ending::Failed);
+                self.order(picture, &Command::End { id, ending, reason }).await?;
+            }
+        }
+        for (id, reason) in begun.gone(picture, now) {
+            let (node, state) = (NodeId(id), NodeState::Left);
+            let left = Command::SetNode { node, state, reason };
+            if self.order(picture, &left).await?.is_some() {
+                tracing::info!(node = id, "a node has left the cluster, and may be switched off");
+            }
+        }
+        for (id, _) in picture.maintenance.iter().filter(|(_, end)| **end <= wall) {
+            let node = NodeId(*id);
+            self.client.order(&Command::EndMaintenance { node }).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends `command` on the condition that `picture` still holds, if all nodes can enforce that. Returns
+    /// `None` if the cluster has changed, in which case the next round plans again.
+    async fn order(&self, picture: &Picture, command: &Command) -> Result<Option<Answer>, Failed> {
+        let answer = match self.client.enforces_conditions() {
+            true => {
+                let conditional = command.only_if(orders::condition_for(picture, command));
+                self.client.order(&conditional).await?
+            }
+            false => self.client.order(command).await?,
+        };
+        match answer {
+            Answer::Refused(
+                Refused::Changed(_)
+                | Refused::Busy { .. }
+                | Refused::Stale { .. }
+                | Refused::Unfit(_)
+                | Refused::Ended { .. }
+                | Refused::NoSuchOperation { .. },
+            ) => Ok(None),
+            Answer::Refused(why) => Err(Failed::Refused(why)),
+            answer => Ok(Some(answer)),
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! `flotilla balance`: how replicas are placed, whether that is as it should be, and what is moved next.
 
 use super::connect::{ConnectArguments, with_client};
+use super::meta::now;
 use super::node::labels;
 use super::ops;
 use super::order::{self, OrderArguments, picture};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
-use crate::balance::orders::{Order, Rules, Wish, after, counted, weigh};
+use crate::balance::orders::{Order, Rules, Wish, after, counted, spoken, weigh};
 use crate::balance::{Blocked, Health, Node, Picture, plan};
 use crate::exit::Failure;
 use crate::meta::{NodeState, Planned, Settings};
@@ -15,6 +16,7 @@ use clap::{Args, Subcommand};
 use multiraft::GroupId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BalanceCommand {
@@ -95,7 +97,7 @@ fn supposed(text: &str) -> Result<Order, String> {
             ..Rules::default()
         })),
         _ => Err(format!(
-            "`{text}` is no order that can be supposed: write `decommission 3`, `replace 3`, `drain 3`, `undrain 3`, `label 3 zone=a` or `replicas 5`"
+            "--if does not support the order `{text}`: write `decommission 3`, `replace 3`, `drain 3`, `undrain 3`, `label 3 zone=a` or `replicas 5`"
         )),
     }
 }
@@ -207,7 +209,11 @@ fn average(picture: &Picture) -> [f64; 2] {
 }
 
 /// What is special about a node.
-fn remarks(node: &Node) -> Vec<String> {
+fn remarks(picture: &Picture, id: u64, node: &Node) -> Vec<String> {
+    let maintenance = picture.maintenance.get(&id).map(|end| {
+        let left = Duration::from_millis(end.saturating_sub(now()));
+        format!("maintenance ends in {}", spoken(left))
+    });
     let state = (node.state != NodeState::Joined).then(|| node.state.to_string());
     let health = match node.health {
         Health::Live => None,
@@ -215,7 +221,10 @@ fn remarks(node: &Node) -> Vec<String> {
         Health::Dead => Some("lost".to_owned()),
     };
     let unfit = Some(node.unfit.clone()).filter(|unfit| !unfit.is_empty());
-    [state, health, unfit].into_iter().flatten().collect()
+    [state, maintenance, health, unfit]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn render_status(picture: &Picture, output: Format) -> String {
@@ -227,7 +236,7 @@ fn render_status(picture: &Picture, output: Format) -> String {
     if output == Format::Json {
         let node = |(id, node): (&u64, &Node)| {
             let [replicas, leads] = load(picture, *id);
-            json!({ "id": id, "replicas": replicas, "leads": leads, "state": node.state.to_string(), "live": node.health == Health::Live, "remarks": remarks(node) })
+            json!({ "id": id, "replicas": replicas, "leads": leads, "state": node.state.to_string(), "live": node.health == Health::Live, "remarks": remarks(picture, *id, node), "maintenanceUntil": picture.maintenance.get(id) })
         };
         let mut item = settings_json(&picture.settings);
         item["hold"] = hold(picture).into();
@@ -248,7 +257,7 @@ fn render_status(picture: &Picture, output: Format) -> String {
             id.to_string(),
             replicas.to_string(),
             leads.to_string(),
-            remarks(node).join(", "),
+            remarks(picture, *id, node).join(", "),
         ]
     };
     let last = [

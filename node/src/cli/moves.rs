@@ -38,7 +38,7 @@ pub(super) enum MoveCommand {
         #[command(flatten)]
         range: MoveArguments,
     },
-    /// Let a range take the keys of its right neighbour, which ends.
+    /// Merge the next range in key order into this range.
     Merge {
         #[command(flatten)]
         range: MoveArguments,
@@ -92,8 +92,9 @@ async fn begin(
         change,
     };
     let given = order::give(client, &order, arguments.order.dry_run).await?;
-    given.show(&arguments.wait, output);
-    let Some(id) = given.operation.filter(|_| arguments.wait.is_asked()) else {
+    let awaited = given.operation.filter(|_| arguments.wait.is_asked());
+    given.show(awaited.is_some(), output);
+    let Some(id) = awaited else {
         return Ok(());
     };
     let look = async || ops::ended(client, id).await;
@@ -101,6 +102,9 @@ async fn begin(
     let hint = format!("`flotilla ops wait {id}` waits again, `flotilla ops cancel {id}` gives it up");
     let ended = arguments.wait.until(&what, hint, ops::LOOK, look).await?;
     ops::check(&ended)?;
-    given.show_end(&format!("{what} is {}: {}", ended.state, ended.step), output);
+    given.show_end(
+        &format!("{what} is {}: {}", ended.state, ended.step_text()),
+        output,
+    );
     Ok(())
 }

@@ -3,14 +3,15 @@
 use super::connect::with_client;
 use super::order::{self, OrderArguments, WaitArguments};
 use super::output::{self, Format};
-use crate::balance::orders::{Order, Wish, named};
-use crate::balance::{Picture, plan};
+use crate::balance::orders::{Order, Wish, named, spoken, weigh};
+use crate::balance::{Health, Picture, plan};
 use crate::exit::{Code, Failure};
 use crate::meta::{NodeState, OperationKind};
 use crate::options::values;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 /// How often whoever waits looks what is left: every node is asked for that.
@@ -18,25 +19,37 @@ const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeOrderCommand {
-    /// Have other nodes lead what a node leads, so that it can be stopped for a while.
-    Drain(PatientArguments),
-    /// Let a node lead ranges again.
+    /// Transfer all leadership away from a node so that it can be stopped for maintenance.
+    Drain {
+        /// Announce maintenance: do not replace the node for this long, and then end the drain.
+        #[arg(long = "for", value_name = "DURATION", value_parser = values::some_time)]
+        maintenance: Option<Duration>,
+        #[command(flatten)]
+        arguments: PatientArguments,
+    },
+    /// End a node's drain and its announced maintenance, so that it leads ranges again.
     Undrain(NodeArguments),
-    /// Take a node out for good, once other nodes have its replicas.
+    /// Move all replicas off a node, and remove it from the cluster permanently.
     Decommission {
-        /// Let it stay after all.
+        /// Keep the node, and cancel the moves away from it.
         #[arg(long, conflicts_with = "wait")]
         cancel: bool,
         #[command(flatten)]
         arguments: PatientArguments,
     },
-    /// Take out a node that is down, before it counts as lost.
-    Replace(PatientArguments),
-    /// Give a node labels, in the place of those that it says itself.
+    /// Remove a node that is down permanently, without waiting until it counts as lost.
+    Replace {
+        /// Do not ask for confirmation if the node was seen recently.
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        arguments: PatientArguments,
+    },
+    /// Set labels of a node. They override the labels in its configuration.
     Label {
         #[command(flatten)]
         arguments: NodeArguments,
-        /// Labels, and with a minus behind their name those that are taken back.
+        /// Labels to set (`NAME=VALUE`) or remove (`NAME-`).
         #[arg(required = true, value_name = "NAME=VALUE|NAME-", value_parser = labels)]
         labels: Vec<Labels>,
     },
@@ -93,13 +106,61 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
             };
             return order::run(&order, &arguments.order, output);
         }
-        NodeOrderCommand::Drain(arguments) => (arguments, Wish::Drain),
+        NodeOrderCommand::Drain { arguments, .. } => (arguments, Wish::Drain),
         NodeOrderCommand::Decommission { arguments, .. } => (arguments, Wish::Decommission),
-        NodeOrderCommand::Replace(arguments) => (arguments, Wish::Replace),
+        NodeOrderCommand::Replace { arguments, .. } => (arguments, Wish::Replace),
     };
-    with_client(&arguments.node.order.connection, async |client| {
-        begin(&client, arguments, wish, output).await
+    let node = arguments.node.node;
+    let order = match *command {
+        NodeOrderCommand::Drain {
+            maintenance: Some(duration),
+            ..
+        } => Order::Maintain { node, duration },
+        _ => Order::Node { node, wish },
+    };
+    let connection = &arguments.node.order.connection;
+    if matches!(command, NodeOrderCommand::Replace { yes: false, .. }) && !arguments.node.order.dry_run {
+        let picture = with_client(connection, async |client| order::picture(&client).await)?;
+        if let Some(warning) = replace_warning(&picture, node) {
+            confirm(node, &warning, output)?;
+        }
+    }
+    with_client(connection, async |client| {
+        begin(&client, arguments, (&order, wish), output).await
     })
+}
+
+/// Returns a warning if `node replace` would remove a node that does not count as lost yet.
+fn replace_warning(picture: &Picture, id: u64) -> Option<String> {
+    let node = picture.nodes.get(&id).filter(|node| node.state.serves())?;
+    let Health::Silent(seconds) = node.health else {
+        return None;
+    };
+    let (node, wish) = (id, Wish::Replace);
+    weigh(picture, &Order::Node { node, wish }).ok()?;
+    Some(format!(
+        "node {id} was seen as recently as {} ago, and may only be restarting. A replaced node can never rejoin",
+        spoken(Duration::from_secs(seconds))
+    ))
+}
+
+/// Asks for confirmation on a terminal. Without a terminal it only warns, so that scripts do not block.
+fn confirm(node: u64, warning: &str, output: Format) -> Result<(), Failure> {
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        // With JSON, programs expect nothing but an error document on standard error.
+        if output != Format::Json {
+            output::remark(&format!("warning: {warning}"));
+        }
+        return Ok(());
+    }
+    let _ = write!(io::stderr(), "{warning}.\nReplace node {node}? [y/N] ");
+    let mut answer = String::new();
+    let is_read = io::stdin().read_line(&mut answer).is_ok();
+    if is_read && matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes") {
+        return Ok(());
+    }
+    let why = format!("replacing node {node} was not confirmed");
+    Err(Failure::new(Code::Conflict, why).hint("nothing was changed; --yes skips the question"))
 }
 
 fn at_once(arguments: &NodeArguments, wish: Wish, output: Format) -> Result<(), Failure> {
@@ -110,12 +171,12 @@ fn at_once(arguments: &NodeArguments, wish: Wish, output: Format) -> Result<(), 
 async fn begin(
     client: &Client,
     arguments: &PatientArguments,
-    wish: Wish,
+    (order, wish): (&Order, Wish),
     output: Format,
 ) -> Result<(), Failure> {
     let (node, wait) = (arguments.node.node, &arguments.wait);
-    let given = order::give(client, &Order::Node { node, wish }, arguments.node.order.dry_run).await?;
-    given.show(wait, output);
+    let given = order::give(client, order, arguments.node.order.dry_run).await?;
+    given.show(wait.is_asked(), output);
     if !wait.is_asked() {
         return Ok(());
     }
@@ -177,7 +238,7 @@ fn left(picture: &Picture, id: u64, wish: Wish) -> Result<Option<String>, Failur
             Ok(Some(left_of_leaving(picture, id, &led, &held)))
         }
         _ => {
-            let why = format!("somebody else gave another order for node {id}");
+            let why = format!("node {id} got another order, or its announced maintenance is over");
             Err(Failure::new(Code::Conflict, why).hint("`flotilla meta status` shows the last orders"))
         }
     }
@@ -238,6 +299,17 @@ mod tests {
         assert_eq!(text(&picture, Wish::Decommission), None);
         state(&mut picture, NodeState::Draining);
         assert_eq!(text(&picture, Wish::Drain), None);
+    }
+
+    #[test]
+    fn replace_warns_only_about_a_node_that_does_not_count_as_lost() {
+        let mut picture = cluster(4, 3);
+        let mut warning = |health| {
+            picture.nodes.get_mut(&2).unwrap().health = health;
+            replace_warning(&picture, 2)
+        };
+        assert!(warning(Health::Silent(6)).unwrap().contains("6s ago"));
+        assert_eq!([warning(Health::Dead), warning(Health::Live)], [None, None]);
     }
 
     #[test]

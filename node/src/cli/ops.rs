@@ -128,7 +128,8 @@ pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
 }
 
 async fn cancel(client: &Client, id: u64, is_dry: bool) -> Result<Operation, Failure> {
-    if let Some(Operation { state, step, .. }) = ended(client, id).await? {
+    if let Some(operation) = ended(client, id).await? {
+        let (state, step) = (operation.state, operation.step_text());
         let why = format!("operation {id} has ended already: {state}, {step}");
         return Err(Failure::new(Code::Conflict, why));
     }
@@ -194,7 +195,7 @@ fn render(operations: &[Operation], now: u64, output: Format) -> String {
             planned.node.0.to_string(),
             operation.state.to_string(),
             age(operation.begun, now),
-            operation.step.clone(),
+            operation.step_text(),
             planned.reason.clone(),
         ];
         cells.truncate(shown);
@@ -231,7 +232,7 @@ fn render_one(operation: &Operation, now: u64, output: Format) -> String {
             "what       {} of range {} {where_}",
             planned.kind, planned.group.0
         ),
-        format!("state      {}: {}", operation.state, operation.step),
+        format!("state      {}: {}", operation.state, operation.step_text()),
         format!("since      begun {begun} ago, changed {changed} ago"),
         format!("given      generation {}, {}", planned.generation, planned.inputs),
         format!("reason     {}", planned.reason),
@@ -249,7 +250,7 @@ pub(super) fn operation_json(operation: &Operation) -> Value {
         "from": origin(planned),
         "generation": planned.generation,
         "state": operation.state.to_string(),
-        "step": operation.step,
+        "step": operation.step_text(),
         "given": planned.inputs,
         "reason": planned.reason,
         "begun": operation.begun,

@@ -5,9 +5,10 @@ use super::connect::{ConnectArguments, failure, with_client};
 use super::meta::not_understood;
 use super::output::{self, Format, json_list};
 use crate::balance::Picture;
-use crate::balance::orders::{Order, refusal, weigh};
+use crate::balance::orders::{Channel, Order, Submitted, operation_of, submit, weigh};
 use crate::exit::{Code, Failure};
-use crate::meta::{Answer, Command, Refused};
+use crate::meta::command::FENCING_RULES;
+use crate::meta::{Answer, Command};
 use crate::options::values;
 use clap::Args;
 use flotilla_client::{Client, Error};
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// How long commands that show more than the picture wait for it.
 const GLANCE: Duration = Duration::from_secs(2);
-/// For so long nobody need answer whoever waits.
+/// How long `--wait` keeps polling while it gets only retryable errors.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
@@ -96,38 +97,50 @@ pub(super) fn run(order: &Order, arguments: &OrderArguments, output: Format) -> 
     Ok(())
 }
 
-/// Weighs an order, and sends it unless it is a dry run.
+/// Checks an order, and submits it unless it is a dry run.
 pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result<Given, Failure> {
-    let picture = picture(client).await?;
-    let weighed = weigh(&picture, order);
-    if let Err(why) = &weighed
-        && !is_dry
-    {
-        // The operator is told why, whether the journal takes it or not.
-        let _ = tokio::time::timeout(GLANCE, send(client, &refusal(&picture, order, why))).await;
-    }
-    let decision = weighed?;
-    let operation = match &decision.command {
-        Some(command) if !is_dry => send(client, command).await?,
-        _ => None,
+    let Submitted { decision, operation } = match is_dry {
+        true => Submitted {
+            decision: weigh(&picture(client).await?, order)?,
+            operation: None,
+        },
+        false => submit(&ClientChannel(client), order).await?,
     };
     Ok(Given {
+        has_effect: decision.command.is_some(),
         says: decision.says,
         is_dry,
-        has_effect: decision.command.is_some(),
         operation,
     })
 }
 
-/// Has the meta group do this; the operation that begins with it.
+struct ClientChannel<'a>(&'a Client);
+
+impl Channel for ClientChannel<'_> {
+    type Error = Failure;
+
+    async fn picture(&self) -> Result<Picture, Failure> {
+        picture(self.0).await
+    }
+
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, Failure> {
+        match self.0.order(&command.encode()).await {
+            Ok(answer) => Answer::decode(&answer).map(Some).map_err(|_| not_understood()),
+            // An older node cannot decode the command, and a newer one rejects it while older nodes run.
+            Err(Error::BadRequest(_)) if command.rules() >= FENCING_RULES => Ok(None),
+            Err(error) => Err(unanswered(error)),
+        }
+    }
+
+    async fn record(&self, refusal: &Command) {
+        let _ = tokio::time::timeout(GLANCE, self.send(refusal)).await;
+    }
+}
+
+/// Sends a command that needs no condition. Returns the ID of the operation that it began, if any.
 pub(super) async fn send(client: &Client, command: &Command) -> Result<Option<u64>, Failure> {
     let answer = client.order(&command.encode()).await.map_err(unanswered)?;
-    match Answer::decode(&answer) {
-        Ok(Answer::Begun(id)) => Ok(Some(id)),
-        Ok(Answer::Done) => Ok(None),
-        Ok(Answer::Refused(refused)) => Err(Failure::new(code_of(&refused), refused.to_string())),
-        _ => Err(not_understood()),
-    }
+    operation_of(Answer::decode(&answer).map_err(|_| not_understood())?)
 }
 
 fn unanswered(error: Error) -> Failure {
@@ -135,18 +148,6 @@ fn unanswered(error: Error) -> Failure {
         Error::BadRequest(why) => Failure::new(Code::Failed, why),
         Error::Unknown => failure(error).hint("give the order again: that does no harm"),
         error => failure(error),
-    }
-}
-
-fn code_of(refused: &Refused) -> Code {
-    match refused {
-        Refused::UnknownNode { .. } | Refused::NoSuchOperation { .. } => Code::NotFound,
-        Refused::Busy { .. }
-        | Refused::Stale { .. }
-        | Refused::Ended { .. }
-        | Refused::Left { .. }
-        | Refused::Unfit(_) => Code::Conflict,
-        _ => Code::Failed,
     }
 }
 
@@ -163,14 +164,14 @@ pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
         }
         error => failure(error),
     })?;
-    postcard::from_bytes(&picture).map_err(|_| not_understood())
+    Picture::decode(&picture).ok_or_else(not_understood)
 }
 
 /// The picture for commands that show it beside other things: a sentence if there is none. None: an older node has no picture.
 pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
     match tokio::time::timeout(GLANCE, client.picture()).await {
         Ok(Err(error)) if error.is_unsupported() => None,
-        Ok(Ok(picture)) => postcard::from_bytes(&picture).ok().map(Ok),
+        Ok(Ok(picture)) => Picture::decode(&picture).map(Ok),
         Ok(Err(Error::BadRequest(why))) => Some(Err(why)),
         Ok(Err(error)) => Some(Err(error.to_string())),
         Err(_) => Some(Err("the meta group does not answer".to_owned())),
@@ -178,9 +179,9 @@ pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
 }
 
 impl Given {
-    /// Shows what was begun. JSON is one document: if somebody waits, it comes at the end.
-    pub(super) fn show(&self, waits: &WaitArguments, output: Format) {
-        if output != Format::Json || !waits.is_asked() {
+    /// Prints the result. JSON is one document, so if the caller `will_wait`, `show_end` prints it instead.
+    pub(super) fn show(&self, will_wait: bool, output: Format) {
+        if output != Format::Json || !will_wait {
             output::print(&render(self, None, output));
         }
     }

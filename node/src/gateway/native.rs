@@ -48,7 +48,15 @@ pub trait Admin: Send + Sync {
     /// Whether the nodes' wall clocks agree.
     fn clocks(&self) -> Vec<ClockRow>;
     /// What is known where replicas and leaders are placed.
-    fn picture(&self, done: Done);
+    fn picture(&self, client: Option<SocketAddr>, done: Done);
+    /// Checks an order that came without a condition, and submits it with one.
+    fn order(
+        self: Arc<Self>,
+        client: Option<SocketAddr>,
+        command: meta::Command,
+        timeout: Duration,
+        done: Ordered,
+    );
     /// Puts a question to all nodes.
     fn inquire(self: Arc<Self>, question: Bytes, done: Done);
     /// A node wants to join; `caller` is the one whose certificate it shows.
@@ -59,6 +67,9 @@ pub trait Admin: Send + Sync {
 
 /// Takes the response to a request that takes a while.
 pub type Done = Box<dyn FnOnce(Response<'static>) + Send>;
+
+/// Takes the outcome of an order.
+pub type Ordered = Box<dyn FnOnce(Outcome) + Send>;
 
 /// The way back to a client. Dropping it unsent tells the client that the outcome is unknown.
 pub trait Reply: Send + 'static {
@@ -103,6 +114,8 @@ enum Aside {
     Replica(GroupId),
     /// The meta group is asked for what it knows.
     Picture,
+    /// The node checks an order before it goes to the meta group.
+    Order(Box<meta::Command>, Duration),
     /// All nodes are asked.
     Inquire(Bytes),
     /// The meta group is asked whether a node may join.
@@ -159,21 +172,34 @@ impl<R: Reply> Native<R> {
                     .service
                     .submit_for(Source { command, client }, request, Ticket { sink, number });
             }
-            Err(aside) => self.answer_aside(caller, aside, version, reply),
+            Err(aside) => {
+                let address = client.map(|client| client.address());
+                self.answer_aside((caller, address), aside, version, reply);
+            }
         }
     }
 
-    fn answer_aside(&self, caller: Option<NodeId>, aside: Aside, version: Version, reply: R) {
+    fn answer_aside(
+        &self,
+        (caller, client): (Option<NodeId>, Option<SocketAddr>),
+        aside: Aside,
+        version: Version,
+        reply: R,
+    ) {
         let admin = &self.0.admin;
-        let done: Done = Box::new(move |response| reply.send(response.encode_in(version)));
+        let done = |reply: R| -> Done { Box::new(move |response| reply.send(response.encode_in(version))) };
         match aside {
-            Aside::Answer(response) => done(*response),
-            Aside::Ranges => admin.ranges(done),
-            Aside::Replica(range) => admin.replica(range, done),
-            Aside::Picture => admin.picture(done),
-            Aside::Inquire(question) => admin.clone().inquire(question, done),
-            Aside::Join(newcomer) => admin.receive(caller, newcomer, done),
-            Aside::Split(order, timeout) => admin.split(order, timeout, done),
+            Aside::Answer(response) => reply.send(response.encode_in(version)),
+            Aside::Ranges => admin.ranges(done(reply)),
+            Aside::Replica(range) => admin.replica(range, done(reply)),
+            Aside::Picture => admin.picture(client, done(reply)),
+            Aside::Order(command, timeout) => {
+                let done = move |outcome| reply.send(answers::encode(&Asked::Meta, outcome, version));
+                admin.clone().order(client, *command, timeout, Box::new(done));
+            }
+            Aside::Inquire(question) => admin.clone().inquire(question, done(reply)),
+            Aside::Join(newcomer) => admin.receive(caller, newcomer, done(reply)),
+            Aside::Split(order, timeout) => admin.split(order, timeout, done(reply)),
         }
     }
 
@@ -248,7 +274,12 @@ impl<R> Inner<R> {
             Request::Picture => return Err(Aside::Picture),
             Request::Inquire { question } => return Err(Aside::Inquire(payload.slice_ref(question.0))),
             Request::Meta { query } => to_meta(Kind::Read, payload.slice_ref(query.0)),
-            Request::MetaOrder { command } => to_meta(Kind::Write, payload.slice_ref(command.0)),
+            Request::MetaOrder { command } => match meta::Command::decode(command.0) {
+                Ok(order) if order.needs_condition() => {
+                    return Err(Aside::Order(Box::new(order), timeout_of(&call)));
+                }
+                _ => to_meta(Kind::Write, payload.slice_ref(command.0)),
+            },
             data => {
                 let Some((key, body, asked)) = self.body(data)? else {
                     return at_once(of_no_keys(data));

@@ -5,6 +5,7 @@ use super::record::{JournalEntry, NodeRecord, Operation, Settings};
 use bytes::Bytes;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// An answer. Variants are only ever appended: their order is the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +49,8 @@ pub enum Answer {
     Placement(Placement),
     /// Groups that are over, each with the one that has its keys since.
     Merged(Vec<(u64, u64)>),
+    /// The end of each announced maintenance in milliseconds since 1970, by node.
+    Maintenance(BTreeMap<u64, u64>),
 }
 
 /// What whoever moves replicas must know.
@@ -211,6 +214,9 @@ pub enum Refused {
     /// It does not fit what the range or the node is.
     #[error("{0}")]
     Unfit(String),
+    /// The condition of an order no longer holds. The order had no effect, and can be checked again.
+    #[error("the cluster changed after the order was checked: {0}")]
+    Changed(String),
 }
 
 impl Answer {

@@ -65,7 +65,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    fn run(&mut self, command: Command) -> Outcome {
+    pub(super) fn run(&mut self, command: Command) -> Outcome {
         if let Command::Bootstrap { nodes, ranges } = command {
             return self.bootstrap(nodes, &ranges);
         }
@@ -97,6 +97,10 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 Ok(Answer::Done)
             }
             Command::Merged { group, into } => self.merged(group, into),
+            Command::Conditional { condition, order } => self.run_if(&condition, &order),
+            Command::Maintain { node, milliseconds } => self.maintain(node, milliseconds),
+            Command::EndMaintenance { node } => self.end_maintenance(node),
+            Command::Stay { node } => self.stay(node),
         }
     }
 

@@ -1,15 +1,16 @@
 //! Asks the meta group: async functions over `Service`, which forwards, resends and knows deadlines. Whether and when to ask is its callers' business.
 
 use super::answer::{Answer, Fleet, KnownRange, Overview, Placement, Refused};
-use super::command::{Command, Reported};
+use super::command::{Command, FENCING_RULES, Reported};
 use super::ids::Ids;
 use super::limits::PAGE_ROWS_MAX;
 use super::query::Query;
-use super::record::{Ending, JournalEntry, Member, NodeState, Operation, Planned};
+use super::record::{Ending, JournalEntry, Member, Operation, Planned};
 use crate::descriptor::RangeDescriptor;
 use crate::service::{self, Kind, Request, Service, Target};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Outcome, Refusal};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -208,6 +209,21 @@ impl MetaClient {
         }
     }
 
+    /// Returns the end of each announced maintenance in milliseconds since 1970, by node.
+    pub async fn maintenance(&self) -> Result<BTreeMap<u64, u64>, Failed> {
+        match self.read(&Query::Maintenance).await? {
+            Answer::Maintenance(ends) => Ok(ends),
+            // The leader has an older version, so no maintenance can have been announced.
+            Answer::Refused(Refused::Undecodable) => Ok(BTreeMap::new()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns `true` if all nodes can apply `Command::Conditional`.
+    pub fn enforces_conditions(&self) -> bool {
+        self.service.allows(FENCING_RULES)
+    }
+
     /// Which of these groups are over, each with the one that has its keys since.
     pub async fn merged(&self, groups: Vec<GroupId>) -> Result<Vec<(GroupId, GroupId)>, Failed> {
         let groups = groups.into_iter().map(|group| group.0).collect();
@@ -225,11 +241,6 @@ impl MetaClient {
     /// A group is over: its neighbour has absorbed it.
     pub async fn end_group(&self, group: GroupId, into: GroupId) -> Result<(), Failed> {
         self.done(&Command::Merged { group, into }).await
-    }
-
-    /// Says what is to become of a node.
-    pub async fn set_node(&self, node: NodeId, state: NodeState, reason: String) -> Result<(), Failed> {
-        self.done(&Command::SetNode { node, state, reason }).await
     }
 
     /// Passes on what an operator wants, in whatever words his version has for it.

@@ -1,5 +1,6 @@
 //! The writes of the meta group's log: types and their encoding. What they do is in `apply.rs`.
 
+use super::condition::Condition;
 use super::encoding::{self, Described, Undecodable, group_id, node_id};
 use super::record::{Ending, JournalKind, Member, NodeState, OperationKind, Planned, Settings};
 use bytes::Bytes;
@@ -119,6 +120,35 @@ pub enum Command {
     },
     /// The cluster has so many ranges: `Settings::ranges`, unless that is set already. Answers `Done`.
     CountRanges(u32),
+    /// Applies an order only if the state that it was checked against still holds. Answers what the order
+    /// answers, or `Refused::Changed`.
+    Conditional {
+        /// The state that the order was checked against.
+        condition: Condition,
+        /// The encoded order. It is not a nested `Command`, so that no input makes the decoder recurse.
+        order: Vec<u8>,
+    },
+    /// Drains a node and announces maintenance, during which its replicas are not replaced. Replaces an
+    /// earlier announcement. Answers `Done`.
+    Maintain {
+        /// The node.
+        #[serde(with = "node_id")]
+        node: NodeId,
+        /// The duration from now on, up to `limits::MAINTENANCE_MS_MAX`.
+        milliseconds: u64,
+    },
+    /// Ends a node's maintenance and its drain, if the announced time is over. Answers `Done`.
+    EndMaintenance {
+        /// The node.
+        #[serde(with = "node_id")]
+        node: NodeId,
+    },
+    /// Cancels a node's decommission, and the operations that take replicas off the node. Answers `Done`.
+    Stay {
+        /// The node.
+        #[serde(with = "node_id")]
+        node: NodeId,
+    },
 }
 
 /// A range as its leader reports it.
@@ -134,6 +164,10 @@ impl Command {
     /// The rules that all nodes must have before it is proposed.
     pub fn rules(&self) -> u16 {
         let is_new = match self {
+            Command::Conditional { .. }
+            | Command::Maintain { .. }
+            | Command::EndMaintenance { .. }
+            | Command::Stay { .. } => return FENCING_RULES,
             Command::Begin(Planned { kind, .. })
             | Command::Record {
                 planned: Planned { kind, .. },
@@ -161,7 +195,26 @@ impl Command {
                 | Command::Label { .. }
                 | Command::Configure(_)
                 | Command::Decline { .. }
+                | Command::Conditional { .. }
+                | Command::Maintain { .. }
+                | Command::Stay { .. }
         )
+    }
+
+    /// Returns `true` for the orders that older command lines send without their condition.
+    pub fn needs_condition(&self) -> bool {
+        matches!(
+            self,
+            Command::Begin(_) | Command::SetNode { .. } | Command::Label { .. } | Command::Configure(_)
+        )
+    }
+
+    /// Returns a command that applies this order only if `condition` holds.
+    pub fn only_if(&self, condition: Condition) -> Command {
+        Command::Conditional {
+            condition,
+            order: self.encode().to_vec(),
+        }
     }
 
     /// The bytes for the log.

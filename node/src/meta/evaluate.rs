@@ -2,6 +2,7 @@
 
 use super::answer::{Answer, Fleet, KnownRange, News, Overview, Placement, Refused, Summary};
 use super::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
+use super::maintenance;
 use super::query::Query;
 use super::record::{JournalEntry, Operation};
 use super::rows::{self, Ledger, Table};
@@ -46,6 +47,7 @@ fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
             let into = |group| Some((group, rows::get(state, &rows::numbered(Table::Merged, group))?));
             Answer::Merged(groups.filter_map(into).collect())
         }
+        Query::Maintenance => Answer::Maintenance(maintenance::announced(state)),
         Query::Placement => Answer::Placement(Placement {
             running: rows::all(state, Table::Running),
             settings: rows::settings(state),

@@ -1,6 +1,7 @@
 //! The decoders of the meta group as functions of bytes, and encodings that they must take: for fuzzers and for the tests
 //! that replay what they found.
 
+use super::condition::{Condition, Majorities};
 use super::encoding::Described;
 use super::{
     Addresses, Answer, Applier, Command, Ending, Fleet, JournalEntry, JournalKind, KnownRange, Member, News,
@@ -10,7 +11,7 @@ use super::{
 use crate::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 /// A command of the meta group's log.
@@ -176,9 +177,33 @@ fn commands() -> Vec<Command> {
     ]
 }
 
+/// Returns the commands that need `FENCING_RULES`.
+fn conditional_commands() -> Vec<Command> {
+    let node = NodeId(3);
+    let maintain = Command::Maintain {
+        node,
+        milliseconds: 500,
+    };
+    let rows = rows();
+    let mut condition = Condition::of_rows(&rows, BTreeSet::from(["zone".to_owned()]));
+    condition.idle_ranges = vec![(5, 2)];
+    condition.majorities = Some(Majorities {
+        node: 3,
+        absent: BTreeSet::from([2]),
+        accepted: BTreeSet::from([vec![1, 2, 3]]),
+    });
+    vec![
+        maintain.only_if(condition),
+        maintain,
+        Command::EndMaintenance { node },
+        Command::Stay { node },
+    ]
+}
+
 /// Commands: one of each kind.
 pub fn command_seeds() -> Vec<Vec<u8>> {
-    commands().iter().map(|one| one.encode().to_vec()).collect()
+    let all = commands().into_iter().chain(conditional_commands());
+    all.map(|one| one.encode().to_vec()).collect()
 }
 
 /// Queries: one of each kind.
@@ -195,6 +220,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         Query::Overview { journal: 3 },
         Query::Placement,
         Query::Merged { groups: vec![5, 300] },
+        Query::Maintenance,
     ];
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }
@@ -254,6 +280,8 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
             settings: Settings::default(),
             map_version: 300,
         }),
+        Answer::Maintenance(BTreeMap::from([(3, 7_200_900)])),
+        Answer::Refused(Refused::Changed("range 5 has changed".to_owned())),
     ];
     let all = others.into_iter().chain(refusals).chain(newest);
     all.map(|one| one.encode().to_vec()).collect()

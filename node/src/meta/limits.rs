@@ -17,6 +17,8 @@ pub const LABELS_MAX: usize = 16;
 pub const SPREAD_MAX: usize = 4;
 /// Bytes of a sentence: a reason, an input, a step.
 pub const TEXT_BYTES_MAX: usize = 1024;
+/// The longest maintenance that can be announced, in milliseconds: 30 days.
+pub const MAINTENANCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Operations under way at a time.
 pub const OPERATIONS_MAX: u64 = 256;
 /// Operations that ended and are still remembered.

@@ -1,10 +1,10 @@
-//! What operators say of nodes and of the rules of placement. Whether it is wise was weighed before (`balance/orders.rs`); here it is
-//! only refused if it cannot be.
+//! Applies orders about nodes and the rules of placement. `balance/orders.rs` has checked that an order is
+//! safe, and `condition.rs` that this check still holds. This file refuses only what is impossible.
 
 use super::answer::{Answer, KnownRange, Refused};
 use super::apply::{Applier, Outcome, check_count, check_text, check_word};
 use super::limits::{LABELS_MAX, SPREAD_MAX};
-use super::record::{JournalKind, NodeRecord, NodeState, Settings};
+use super::record::{Ending, JournalKind, NodeRecord, NodeState, Operation, Settings};
 use super::rows::{self, Labels, Table};
 use crate::kv::State;
 use multiraft::{GroupId, NodeId};
@@ -38,6 +38,21 @@ impl<S: State + ?Sized> Applier<'_, S> {
         });
         self.note(JournalKind::Node, true, inputs, reason);
         Ok(Answer::Done)
+    }
+
+    /// Cancels a decommission and its operations. Does nothing if the node is not leaving.
+    pub(super) fn stay(&mut self, node: NodeId) -> Outcome {
+        match self.node(node)?.state {
+            NodeState::Leaving => {}
+            NodeState::Left => return Err(Refused::Left { node: node.0 }),
+            _ => return Ok(Answer::Done),
+        }
+        let reason = format!("an operator cancelled the decommission of node {}", node.0);
+        let running: Vec<Operation> = rows::all(self.state, Table::Running);
+        for operation in running.iter().filter(|it| it.planned.takes_replica_off(node)) {
+            self.end(operation.id, Ending::Cancelled, reason.clone())?;
+        }
+        self.set_node(node, NodeState::Joined, reason)
     }
 
     fn may_become(&self, record: &NodeRecord, state: NodeState) -> Result<(), Refused> {

@@ -45,6 +45,8 @@ pub enum Query {
         /// Their ids, up to `limits::PAGE_ROWS_MAX`.
         groups: Vec<u64>,
     },
+    /// The nodes for which maintenance is announced. Answers `Maintenance`.
+    Maintenance,
 }
 
 impl Query {

@@ -164,6 +164,18 @@ pub struct Planned {
     pub reason: String,
 }
 
+impl Planned {
+    /// Returns `true` if the operation moves or removes the replica on `node`.
+    pub fn takes_replica_off(&self, node: NodeId) -> bool {
+        self.kind.changes(self.node).1 == Some(node)
+    }
+
+    /// Returns `true` if the operation changes `group`. A merge changes both of its ranges.
+    pub fn involves(&self, group: GroupId) -> bool {
+        self.group == group || self.kind == OperationKind::MergeRange { into: group }
+    }
+}
+
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
@@ -210,6 +222,19 @@ pub struct Operation {
     pub begun: u64,
     /// When it came to this step.
     pub changed: u64,
+}
+
+impl Operation {
+    /// Returns the step for display. The stored step of a finished merge does not name the ranges, and cannot
+    /// change because replicas of all versions must write the same row.
+    pub fn step_text(&self) -> String {
+        match (self.planned.kind, self.state) {
+            (OperationKind::MergeRange { into }, OperationState::Ended(Ending::Done)) => {
+                format!("range {} was merged into range {}", self.planned.group.0, into.0)
+            }
+            _ => self.step.clone(),
+        }
+    }
 }
 
 /// What a decision was about.

@@ -5,7 +5,8 @@
 //! their **end**, so that a scan from a key on finds first the range that holds it; `0x23` what is known of every group
 //! ever reported; `0x24` operations under way; `0x25` operations that ended; `0x26` decisions by number; `0x27` the meta
 //! group's own descriptor; `0x28` nodes by the uuid of their file; `0x29` labels that operators gave to nodes;
-//! `0x2a` how replicas are placed; `0x2b` groups that were merged away. A row is a format byte and postcard.
+//! `0x2a` how replicas are placed; `0x2b` groups that were merged away; `0x2c` announced maintenance, by node.
+//! A row is a format byte and postcard.
 
 use super::answer::KnownRange;
 use super::record::{NodeRecord, Settings};
@@ -35,6 +36,7 @@ pub(super) enum Table {
     Labels,
     Settings,
     Merged,
+    Maintenance,
 }
 
 /// The counters.

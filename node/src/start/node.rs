@@ -617,6 +617,7 @@ impl Core {
             audits: self.audits.clone(),
             clocks: self.clocks(options, &auto_split.metrics),
             gatherer: self.gatherer(options),
+            orders: Arc::default(),
             view: self.view.clone(),
             transport: Arc::downgrade(&self.transport),
             health: health.clone(),

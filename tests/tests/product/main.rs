@@ -21,6 +21,7 @@ mod limits;
 mod links_through_a_proxy;
 mod native_client;
 mod native_protocol;
+mod orders;
 mod page;
 mod placement;
 mod readme;

@@ -2,15 +2,17 @@
 
 use super::{
     BY_HAND, Decision, Wish, after, aside, check_room, check_view, conflict, counted, is_full, is_majority,
-    is_up, known, named, obstacle,
+    is_up, known, named, obstacle, spoken,
 };
 use crate::balance::forecast;
 use crate::balance::picture::{Picture, Range};
 use crate::exit::{Code, Failure};
-use crate::meta::limits::LABELS_MAX;
+use crate::meta::condition::before_and_after;
+use crate::meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
 use crate::meta::{Command, NodeState};
 use multiraft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, Failure> {
     let has_left = picture
@@ -46,6 +48,7 @@ fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Failu
         NodeState::Joined => {
             check_view(picture)?;
             check_majorities(picture, id, Wish::Drain)?;
+            check_operations(picture, id, Wish::Drain)?;
             let leads = picture.ranges.values().filter(|range| range.leader == Some(id));
             let says = format!(
                 "node {id} is to lead nothing: other nodes take over {}. Its replicas stay",
@@ -54,6 +57,29 @@ fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Failu
             Ok(Decision::send(set(id, NodeState::Draining), says))
         }
     }
+}
+
+/// Checks a drain with announced maintenance. For a node that is draining already, only the end is set.
+pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result<Decision, Failure> {
+    let milliseconds = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    if milliseconds > MAINTENANCE_MS_MAX {
+        let most = spoken(Duration::from_millis(MAINTENANCE_MS_MAX));
+        let why = format!(
+            "maintenance of {} is too long: the limit is {most}",
+            spoken(duration)
+        );
+        return Err(
+            Failure::new(Code::Usage, why).hint("give the order again later to extend the maintenance")
+        );
+    }
+    let drained = drain(picture, id, known(picture, id)?.state)?;
+    let says = format!(
+        "{}. It is not replaced for the next {}, and then its drain ends",
+        drained.says,
+        spoken(duration)
+    );
+    let node = NodeId(id);
+    Ok(Decision::send(Command::Maintain { node, milliseconds }, says))
 }
 
 fn undrain(id: u64, state: NodeState) -> Result<Decision, Failure> {
@@ -72,12 +98,11 @@ fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
         NodeState::Leaving => {
             let mut says = format!("node {id} stays, and may have replicas and lead ranges again");
             let planned = picture.running.iter().map(|operation| &operation.planned);
-            let going = planned.filter(|planned| planned.kind.changes(planned.node).1 == Some(NodeId(id)));
-            if let count @ 1.. = going.count() {
-                let moves = counted(count, "move");
-                says += &format!(". Under way: {moves} from it, which only `flotilla ops cancel` ends");
+            let node = NodeId(id);
+            if let count @ 1.. = planned.filter(|it| it.takes_replica_off(node)).count() {
+                says += &format!(". Cancelled: {} away from it", counted(count, "move"));
             }
-            Decision::send(set(id, NodeState::Joined), says)
+            Decision::send(Command::Stay { node }, says)
         }
         _ => Decision::already(format!("node {id} is not leaving")),
     }
@@ -86,6 +111,11 @@ fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
 fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Failure> {
     if state == NodeState::Leaving {
         return Ok(Decision::already(format!("node {id} is leaving already")));
+    }
+    if picture.maintenance.contains_key(&id) && !is_up(picture, id) {
+        let why = format!("node {id} is down for announced maintenance, and is expected to return");
+        let hint = format!("if it will not return, end the maintenance first: `flotilla node undrain {id}`");
+        return Err(conflict(why).hint(hint));
     }
     let replicas = picture.ranges.values().filter(|range| range.homes.contains(&id));
     let command = set(id, NodeState::Leaving);
@@ -96,6 +126,7 @@ fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Fa
     }
     check_view(picture)?;
     check_majorities(picture, id, Wish::Decommission)?;
+    check_operations(picture, id, Wish::Decommission)?;
     let says = format!(
         "node {id} leaves for good, once other nodes have its {}",
         counted(replicas.count(), "replica")
@@ -122,6 +153,39 @@ fn check_way_out(mut then: Picture, id: u64) -> Result<(), Failure> {
         first.why
     );
     Err(conflict(why).hint("`flotilla range explain` says what keeps each node from having a range"))
+}
+
+/// Refuses to let a node stop if a range will need it once an operation in flight is done.
+fn check_operations(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failure> {
+    for operation in &picture.running {
+        let planned = &operation.planned;
+        let Some(range) = picture.ranges.get(&planned.group.0) else {
+            continue;
+        };
+        let [before, homes] = before_and_after(&range.homes, Some(planned));
+        // A replica that is added to an odd number of voters stays a learner.
+        let adds_learner = homes.len() > before.len() && homes.len().is_multiple_of(2);
+        if homes == before || adds_learner {
+            continue;
+        }
+        let others = homes.iter().filter(|home| **home != id);
+        let absent: Vec<String> = others
+            .clone()
+            .filter_map(|home| absence(picture, *home))
+            .collect();
+        // A range's only replica can still be moved off a node that leaves.
+        let can_move = wish != Wish::Drain && homes == [id];
+        if homes.contains(&id) && !can_move && !is_majority(others.count() - absent.len(), homes.len()) {
+            let (number, kind) = (operation.id, planned.kind);
+            let why = format!(
+                "range {} would have no majority without node {id} after operation {number} ({kind})",
+                planned.group.0
+            );
+            let hint = format!("wait until the range is complete, or `flotilla ops cancel {number}`");
+            return Err(conflict(why + &aside(&absent)).hint(hint));
+        }
+    }
+    Ok(())
 }
 
 fn set(id: u64, state: NodeState) -> Command {
@@ -161,21 +225,19 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
         "{} would have no majority without node {id}",
         named("range", &ranges)
     );
-    let (code, hint) = match absent.is_empty() {
-        true => (
-            Code::Conflict,
-            "they have too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla balance rules --replicas`",
-        ),
-        false => (
-            Code::NotHealthy,
-            "start those nodes again, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`",
-        ),
+    let hint = match absent.is_empty() {
+        true => {
+            "they have too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla balance rules --replicas`"
+        }
+        false => {
+            "start those nodes again, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
+        }
     };
-    Err(Failure::new(code, why + &aside(&absent)).hint(hint))
+    Err(conflict(why + &aside(&absent)).hint(hint))
 }
 
 /// Why a node is not to be counted on; None: it is.
-fn absence(picture: &Picture, id: u64) -> Option<String> {
+pub(super) fn absence(picture: &Picture, id: u64) -> Option<String> {
     let is_draining = picture
         .nodes
         .get(&id)

@@ -33,7 +33,11 @@ pub(super) fn weigh(
         Change::Remove { from } => at.remove(from),
         Change::Move { from, to } => at.move_to(from, to),
         Change::Lead { to } => at.lead(to),
-        Change::Merge => at.merge(),
+        Change::MergeWith { right } if range.next != Some(right) => Err(conflict(format!(
+            "range {right} is no longer the right neighbour of range {id}"
+        ))
+        .hint("`flotilla range ls` lists the ranges in key order")),
+        Change::Merge | Change::MergeWith { .. } => at.merge(),
     }
 }
 
@@ -60,13 +64,19 @@ impl At<'_> {
             .copied()
             .filter(|home| *home != from)
             .collect();
-        let up = others
-            .iter()
-            .filter(|home| answers(self.picture, self.range, **home))
-            .count();
-        if !is_majority(up, others.len()) || self.range.voters().eq([from]) {
+        // A draining node may stop at any time.
+        let is_draining = |home: &u64| {
+            let node = self.picture.nodes.get(home);
+            node.is_some_and(|node| node.state == NodeState::Draining)
+        };
+        let up = others.iter().copied();
+        let up = up.filter(|home| answers(self.picture, self.range, *home));
+        let (draining, up): (Vec<u64>, Vec<u64>) = up.partition(is_draining);
+        if !is_majority(up.len(), others.len()) || self.range.voters().eq([from]) {
             let why = format!("range {id} would have no majority without its replica on node {from}");
-            return Err(conflict(why + &aside(&self.down())).hint(format!(
+            let mut absent = self.down();
+            absent.extend(draining.iter().map(|home| format!("node {home} is draining")));
+            return Err(conflict(why + &aside(&absent)).hint(format!(
                 "`flotilla range move-replica {id} --from {from}` moves it instead"
             )));
         }
@@ -130,7 +140,7 @@ impl At<'_> {
             let why = format!("range {next} holds {holds} MiB, and no more than {most} are merged");
             return Err(conflict(why).hint("its keys would be out of service for too long"));
         }
-        let says = format!("range {id} takes the keys of range {next}, which ends");
+        let says = format!("range {next} will be merged into range {id}");
         let into = GroupId(id);
         let node = range.leader.or(self.range.leader).unwrap_or(range.homes[0]);
         Ok(right.plan(OperationKind::MergeRange { into }, node, says))
@@ -157,7 +167,7 @@ impl At<'_> {
             return Err(conflict(why).hint(format!("look at it again: `flotilla range show {id}`")));
         }
         let mut running = self.picture.running.iter();
-        if let Some(other) = running.find(|other| other.planned.group.0 == id) {
+        if let Some(other) = running.find(|other| other.planned.involves(GroupId(id))) {
             let why = format!(
                 "operation {} ({}) is under way in range {id}",
                 other.id, other.planned.kind

@@ -57,7 +57,7 @@ pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, Failur
 
 fn check_numbers(settings: &Settings) -> Result<(), Failure> {
     let why = if settings.replicas.is_multiple_of(2) || settings.replicas > 7 {
-        "a range has 1, 3, 5 or 7 replicas: an even number bears no more failures than one less".to_owned()
+        "a range has 1, 3, 5 or 7 replicas: an even number tolerates no more failures than the odd number below it".to_owned()
     } else if settings.spread.len() > SPREAD_MAX {
         format!("replicas are kept apart by at most {SPREAD_MAX} labels")
     } else if settings.require.len() > LABELS_MAX {

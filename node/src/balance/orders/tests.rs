@@ -80,6 +80,7 @@ fn becomes(outcome: Result<Decision, Failure>) -> Option<NodeState> {
         .command
         .map(|command| match command {
             Command::SetNode { state, .. } => state,
+            Command::Stay { .. } => NodeState::Joined,
             other => panic!("{other:?}"),
         })
 }
@@ -147,7 +148,7 @@ fn a_drain_that_would_stop_ranges_names_them_and_who_is_missing() {
     assert_eq!(
         refused(wish(&picture, 5, Wish::Drain)),
         (
-            Code::NotHealthy,
+            Code::Conflict,
             "range 2 would have no majority without node 5 (node 4 is down)".to_owned()
         )
     );
@@ -212,11 +213,7 @@ fn a_decommission_that_leaves_too_few_nodes_is_refused() {
     let picture = cluster(3, 3);
     assert_eq!(
         refused(wish(&picture, 3, Wish::Decommission)),
-        (
-            Code::Conflict,
-            "3 replicas of a range need as many nodes, and only 2 could have one then (node 3 is leaving)"
-                .to_owned()
-        )
+        (Code::Conflict, "2 nodes would be left for 3 replicas".to_owned())
     );
     let mut picture = cluster(5, 3);
     (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
@@ -234,7 +231,7 @@ fn a_decommission_that_leaves_too_few_nodes_is_refused() {
     });
     let why = why(wish(&picture, 3, Wish::Decommission));
     assert!(
-        why.ends_with("(node 3 is leaving, node 4 is down, node 5 has no label zone=z1)"),
+        why.ends_with("(node 4 is down, node 5 has no label zone=z1)"),
         "{why}"
     );
 }
@@ -254,7 +251,7 @@ fn only_a_node_that_is_down_is_replaced() {
     let mut picture = cluster(3, 3);
     put_down(&mut picture, 3);
     assert!(
-        why(wish(&picture, 3, Wish::Replace)).contains("only 2 could have one"),
+        why(wish(&picture, 3, Wish::Replace)).contains("2 nodes would be left"),
         "a new node comes first"
     );
 }
@@ -455,7 +452,7 @@ fn labels_change_unless_too_few_nodes_have_the_required_ones() {
     picture.settings.require = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
     assert!(
         why(label(&picture, "disk", None))
-            .ends_with("only 2 could have one then (node 2 has no label disk=ssd)")
+            .ends_with("2 nodes would be left for 3 replicas (node 2 has no label disk=ssd)")
     );
     put_down(&mut picture, 3);
     assert!(label(&picture, "rack", Some("7")).is_ok(), "that moves nothing");
@@ -475,9 +472,7 @@ fn rules_that_cannot_be_met_are_refused() {
         ..Rules::default()
     };
     assert_eq!(refused(rules(&picture, replicas(4))).0, Code::Usage);
-    assert!(
-        why(rules(&picture, replicas(5))).starts_with("5 replicas of a range need as many nodes, and only 3")
-    );
+    assert!(why(rules(&picture, replicas(5))).starts_with("3 nodes would be left for 5 replicas"));
     assert!(rules(&picture, replicas(1)).is_ok());
     assert_eq!(
         rules(&picture, replicas(3)).unwrap().command,
@@ -509,7 +504,7 @@ fn rules_that_cannot_be_met_are_refused() {
         require: Some(BTreeMap::from([("zone".to_owned(), "z1".to_owned())])),
         ..Rules::default()
     };
-    assert!(why(rules(&picture, require)).contains("only 1 could have one then"));
+    assert!(why(rules(&picture, require)).contains("1 node would be left"));
 }
 
 #[test]

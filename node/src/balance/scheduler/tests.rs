@@ -93,3 +93,17 @@ fn a_node_has_not_left_while_a_replica_is_on_its_way_there() {
         .push(running(OperationKind::MoveReplica { from }, 2, 4));
     assert!(!is_empty(&picture, 4));
 }
+
+#[test]
+fn a_node_that_was_just_killed_gets_no_leaders() {
+    let mut picture = with_equal(cluster(&["a"; 3]), 12);
+    for (id, range) in &mut picture.ranges {
+        range.leader = Some(id % 2 + 1);
+    }
+    let goes_to_3 = |picture: &Picture| plan(picture).steps.iter().any(|step| step.node == NodeId(3));
+    assert!(goes_to_3(&picture));
+    // Its link is still up, but only the other nodes have reported their usage.
+    picture.held.extend([(1, 12), (2, 12)]);
+    crate::balance::gather::mark_unresponsive(&mut picture);
+    assert!(!goes_to_3(&picture));
+}

@@ -136,7 +136,11 @@ impl Admin for Nobody {
         Vec::new()
     }
 
-    fn picture(&self, done: Done) {
+    fn order(self: Arc<Self>, _: Option<SocketAddr>, _: meta::Command, _: Duration, done: Ordered) {
+        done(Outcome::Unknown);
+    }
+
+    fn picture(&self, _client: Option<SocketAddr>, done: Done) {
         done(Response::Picture(vec![1]));
     }
 

@@ -1,0 +1,111 @@
+//! Checks orders that arrive without a condition, as those of older command lines do. The node checks such an
+//! order against its own picture and submits it with a condition (`balance/orders/submit.rs`).
+
+use super::Overview;
+use crate::balance::Picture;
+use crate::balance::orders::{Baseline, Channel, submit};
+use crate::exit::Failure;
+use crate::meta::{Answer, Command, Failed, Refused};
+use multiraft::Outcome;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The number of clients whose last picture is remembered. A command line sends its order right after it has
+/// received the picture. The order of a forgotten client is interpreted with the current picture.
+const CLIENTS_MAX: usize = 1024;
+
+/// The state that a node keeps to check unconditional orders.
+#[derive(Default)]
+pub(crate) struct OrderState {
+    /// The last picture that each client received, the oldest first.
+    baselines: Mutex<VecDeque<(SocketAddr, Baseline)>>,
+    /// Serializes the orders through this node while the meta group cannot enforce conditions.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl OrderState {
+    /// Records that `client` received `picture`.
+    pub(super) fn remember(&self, client: SocketAddr, picture: &Picture) {
+        let mut baselines = self.baselines.lock().unwrap_or_else(PoisonError::into_inner);
+        baselines.retain(|(address, _)| *address != client);
+        if baselines.len() == CLIENTS_MAX {
+            baselines.pop_front();
+        }
+        baselines.push_back((client, Baseline::of(picture)));
+    }
+
+    fn baseline(&self, client: SocketAddr) -> Option<Baseline> {
+        let baselines = self.baselines.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = baselines.iter().find(|(address, _)| *address == client);
+        found.map(|(_, baseline)| baseline.clone())
+    }
+}
+
+enum OrderError {
+    Refused(Failure),
+    Meta(Failed),
+}
+
+impl From<Failure> for OrderError {
+    fn from(failure: Failure) -> OrderError {
+        OrderError::Refused(failure)
+    }
+}
+
+struct NodeChannel(Arc<Overview>);
+
+impl Channel for NodeChannel {
+    type Error = OrderError;
+
+    async fn picture(&self) -> Result<Picture, OrderError> {
+        self.0.gatherer.picture().await.map_err(OrderError::Meta)
+    }
+
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, OrderError> {
+        match self.0.meta.order(command).await {
+            Ok(answer) => Ok(Some(answer)),
+            Err(Failed::Outdated) => Ok(None),
+            Err(why) => Err(OrderError::Meta(why)),
+        }
+    }
+}
+
+impl Overview {
+    /// Checks and submits `command`. Returns an outcome that older command lines can decode.
+    pub(super) async fn check_and_order(
+        self: Arc<Self>,
+        client: Option<SocketAddr>,
+        command: Command,
+    ) -> Outcome {
+        let refused = |why: String| Outcome::Answered(Answer::Refused(Refused::Unfit(why)).encode());
+        match NodeChannel(self).order(client, &command).await {
+            Ok(answer) => Outcome::Answered(answer.encode()),
+            Err(OrderError::Refused(failure)) => refused(failure.to_string()),
+            Err(OrderError::Meta(Failed::Unavailable(refusal))) => Outcome::Refused(refusal),
+            Err(OrderError::Meta(Failed::Unknown | Failed::NotUnderstood)) => Outcome::Unknown,
+            Err(OrderError::Meta(why)) => refused(why.to_string()),
+        }
+    }
+}
+
+impl NodeChannel {
+    async fn order(&self, client: Option<SocketAddr>, command: &Command) -> Result<Answer, OrderError> {
+        let Overview { orders, meta, .. } = &*self.0;
+        let _turn = match meta.enforces_conditions() {
+            true => None,
+            false => Some(orders.turn.lock().await),
+        };
+        let baseline = match client.and_then(|client| orders.baseline(client)) {
+            Some(baseline) => baseline,
+            None => Baseline::of(&self.picture().await?),
+        };
+        match baseline.order_of(command) {
+            Some(order) => Ok(submit(self, &order)
+                .await?
+                .operation
+                .map_or(Answer::Done, Answer::Begun)),
+            None => meta.order(command).await.map_err(OrderError::Meta),
+        }
+    }
+}

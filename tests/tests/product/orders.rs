@@ -1,0 +1,262 @@
+//! Operators' orders with real processes: simultaneous orders, cancelling, announced maintenance, the question
+//! of `node replace`, and the JSON document of every command.
+
+use flotilla_tests::cluster::{Cluster, ask, flotilla, run, wait_until};
+use serde_json::Value;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+
+/// Returns `program` with the environment in which the command line finds the node at index `node`.
+fn connected(cluster: &Cluster, node: usize, program: PathBuf) -> Command {
+    let file = |name: &str| cluster.dir.path().join(name);
+    let mut command = Command::new(program);
+    command
+        .current_dir(cluster.dir.path())
+        .env(
+            "FLOTILLA_ENDPOINTS",
+            format!("127.0.0.1:{}", cluster.nodes[node].quic_port),
+        )
+        .env("FLOTILLA_CA", file("ca.crt"))
+        .env("FLOTILLA_CERT", file("client.crt"))
+        .env("FLOTILLA_KEY", file("client.key"))
+        .env("FLOTILLA_TIMEOUT", "20s")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}
+
+fn output(cluster: &Cluster, node: usize, line: &str) -> Output {
+    let mut command = connected(cluster, node, flotilla());
+    command.args(line.split_whitespace()).args(["-o", "json"]);
+    command.output().expect("the binary runs")
+}
+
+/// Returns the items that a command prints, or `None` if it fails.
+fn items(cluster: &Cluster, node: usize, line: &str) -> Option<Vec<Value>> {
+    let output = Some(output(cluster, node, line)).filter(|output| output.status.success())?;
+    let document: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+    document["items"].as_array().cloned()
+}
+
+/// Repeats an order until it is accepted. Nodes refuse orders until they have heard each other.
+fn insist(cluster: &Cluster, node: usize, line: &str) {
+    wait_until(line, || items(cluster, node, line).is_some());
+}
+
+/// Returns the row of `balance status` for the node `id`.
+fn row(cluster: &Cluster, node: usize, id: u64) -> Option<Value> {
+    let status = items(cluster, node, "balance status")?;
+    let rows = status[0]["nodes"].as_array()?;
+    rows.iter().find(|row| row["id"] == id).cloned()
+}
+
+/// Starts two command lines at once, through different nodes, and returns their exit codes.
+fn at_once(cluster: &Cluster, lines: [&str; 2]) -> [i32; 2] {
+    // With a released binary here, the test shows that nodes check the orders of older command lines.
+    let program = std::env::var_os("FLOTILLA_TESTS_CLI").map_or_else(flotilla, PathBuf::from);
+    let children = [0, 1].map(|at| {
+        let mut command = connected(cluster, at, program.clone());
+        command
+            .args(lines[at].split_whitespace())
+            .spawn()
+            .expect("the binary starts")
+    });
+    children.map(|child| {
+        let ended = child.wait_with_output().expect("it ends");
+        ended.status.code().expect("an exit code")
+    })
+}
+
+#[test]
+fn simultaneous_orders_take_effect_one_after_the_other() {
+    let cluster = Cluster::start(3, 4, &[]);
+    for node in 0..3 {
+        insist(&cluster, node, "node drain 1 --dry-run");
+    }
+    insist(&cluster, 0, "balance pause");
+    for round in 0..10 {
+        let mut codes = [4, 4];
+        wait_until("one of two drains is accepted", || {
+            codes = at_once(&cluster, ["node drain 2", "node drain 3"]);
+            codes.contains(&0)
+        });
+        assert_ne!(codes, [0, 0], "both nodes were drained in round {round}");
+        let (winner, loser) = if codes[0] == 0 { (2, 3) } else { (3, 2) };
+        let refused = output(&cluster, 0, &format!("node drain {loser}"));
+        assert_eq!(refused.status.code(), Some(4), "{refused:?}");
+        insist(&cluster, 0, &format!("node undrain {winner}"));
+
+        let (ranges, is_paused) = (100 + round, round % 2 == 1);
+        let toggle = if is_paused {
+            "balance pause"
+        } else {
+            "balance resume"
+        };
+        let codes = at_once(&cluster, [toggle, &format!("balance rules --ranges {ranges}")]);
+        assert_eq!(codes, [0, 0]);
+        let rules = &items(&cluster, 2, "balance rules").expect("the rules")[0];
+        assert!(
+            rules["paused"] == is_paused && rules["ranges"] == ranges,
+            "{rules}"
+        );
+    }
+}
+
+#[test]
+fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_end() {
+    let mut cluster = Cluster::start(4, 4, &["--placement-dead-after", "2s"]);
+    insist(&cluster, 0, "balance pause");
+    // The node in maintenance leads the meta group, so the announcement must survive a change of the leader.
+    let mut id = 0;
+    wait_until("the meta group has a leader", || {
+        let status = items(&cluster, 0, "meta status");
+        id = status
+            .and_then(|status| status[0]["leader"].as_u64())
+            .unwrap_or(0);
+        id > 0
+    });
+    let (at, other) = (id as usize - 1, id as usize % 4);
+    insist(&cluster, other, &format!("node drain {id} --for 2h"));
+    let replicas = row(&cluster, other, id).expect("its row")["replicas"].clone();
+    assert_ne!(replicas, 0);
+    cluster.nodes[at].kill();
+    wait_until(
+        "it has been down for much longer than placement.dead_after",
+        || {
+            let remarks = row(&cluster, other, id).map(|row| row["remarks"].to_string());
+            let remarks = remarks.unwrap_or_default();
+            let seconds = remarks
+                .split("down for ")
+                .nth(1)
+                .and_then(|rest| rest.split(' ').next());
+            seconds.is_some_and(|seconds| seconds.parse::<u64>().expect("a number") >= 8)
+        },
+    );
+    assert_eq!(row(&cluster, other, id).expect("its row")["replicas"], replicas);
+    let refused = output(&cluster, other, &format!("node replace {id} --yes"));
+    assert_eq!(refused.status.code(), Some(4), "{refused:?}");
+    insist(&cluster, other, &format!("node drain {id} --for 1s"));
+    wait_until("the maintenance ends, and the replicas are replaced", || {
+        row(&cluster, other, id).is_some_and(|row| row["state"] == "joined" && row["replicas"] == 0)
+    });
+}
+
+#[test]
+fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
+    let mut cluster = Cluster::start(4, 4, &[]);
+    insist(&cluster, 0, "node decommission 4 --dry-run");
+    cluster.nodes[3].kill();
+    insist(&cluster, 0, "node replace 4 --dry-run");
+    // `script` of util-linux runs the command on a terminal.
+    let mut script = connected(&cluster, 0, "script".into());
+    let line = format!("'{}' node replace 4", flotilla().display());
+    let mut child = script
+        .args(["--quiet", "--return", "--command", &line, "/dev/null"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .expect("`script` is installed");
+    let mut keyboard = child.stdin.take().expect("piped");
+    keyboard.write_all(b"n\n").expect("it reads");
+    let declined = child.wait_with_output().expect("it ends");
+    let shown = String::from_utf8_lossy(&declined.stdout);
+    assert!(shown.contains("Replace node 4? [y/N]"), "{shown}");
+    assert_eq!(declined.status.code(), Some(4), "{shown}");
+    assert_eq!(row(&cluster, 0, 4).expect("its row")["state"], "joined");
+    let scripted = ask(
+        cluster.dir.path(),
+        &cluster.nodes[0],
+        &["node", "replace", "4", "--wait=60s"],
+    );
+    let warning = String::from_utf8_lossy(&scripted.stderr);
+    assert!(
+        scripted.status.success() && warning.contains("warning: node 4"),
+        "{warning}"
+    );
+
+    cluster.nodes[1..3].iter_mut().for_each(|node| node.kill());
+    wait_until("the members are listed with the missing nodes", || {
+        let listed = output(&cluster, 0, "meta members");
+        let members: Value = serde_json::from_slice(&listed.stdout).unwrap_or_default();
+        listed.status.code() == Some(5)
+            && members["items"].as_array().map(Vec::len) == Some(3)
+            && String::from_utf8_lossy(&listed.stderr).contains("cannot be reached")
+    });
+}
+
+/// Returns every command below `path` that has no subcommands, with its usage line, as `--help` lists them.
+fn commands(path: &str) -> Vec<(String, String)> {
+    let help = run(&path.split_whitespace().chain(["-h"]).collect::<Vec<_>>());
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let names = listed.take_while(|line| !line.is_empty());
+    let names = names.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let names: Vec<&str> = names.filter(|name| !["", "help"].contains(name)).collect();
+    if names.is_empty() {
+        let usage = help.lines().find(|line| line.starts_with("Usage:"));
+        return vec![(path.trim().to_owned(), usage.expect("a usage line").to_owned())];
+    }
+    names
+        .iter()
+        .flat_map(|name| commands(&format!("{path} {name}")))
+        .collect()
+}
+
+/// Returns the arguments to try with a command. A command that is not listed gets an ID if it needs one.
+fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
+    match command {
+        // These run a server, or print a script for the shell.
+        "dev" | "start" | "completions" => &[],
+        // These need a stopped node. `recover.rs` and `files.rs` run them.
+        _ if command.starts_with("debug") => &[],
+        "man" => &["--dir pages"],
+        "cert ca" | "cert client" => &["--dir new"],
+        "cert node" => &["--dir new --id 9"],
+        "bench" => &["--duration 200ms --warmup 0s"],
+        "kv put" => &["a 1"],
+        "kv cas" => &["a 2 --absent"],
+        "kv get" | "kv del" | "range locate" => &["a"],
+        "range split" => &["--at k", "--at k", "--at q --dry-run"],
+        "range add-replica" | "range merge" => &["2 --dry-run", "2 --wait"],
+        "range remove-replica" => &["2 --node 1"],
+        "range move-replica" => &["2 --from 1"],
+        "range transfer-leader" => &["2 --to 1", "2 --to 1 --wait"],
+        "node undrain" => &["1"],
+        "node decommission" => &["1 --wait", "1 --cancel"],
+        "node label" => &["1 rack=7"],
+        "balance plan" => &["", "--if undrain:1"],
+        "balance rules" => &["", "--ranges 9", "--ranges 9"],
+        _ if !usage.contains("<ID>") => &[""],
+        _ if command.starts_with("range") => &["2"],
+        _ => &["1"],
+    }
+}
+
+#[test]
+fn with_json_every_command_prints_one_document() {
+    let cluster = Cluster::start(1, 4, &[]);
+    insist(&cluster, 0, "range transfer-leader 2 --to 1");
+    let commands = commands("");
+    assert!(commands.len() > 40, "{commands:?}");
+    let mut wrong = Vec::new();
+    for (command, usage) in &commands {
+        for more in arguments(command, usage) {
+            let words = command.split(' ').chain(more.split_whitespace());
+            let mut call = connected(&cluster, 0, flotilla());
+            call.args(words.map(|word| word.replace(':', " ")))
+                .args(["-o", "json"]);
+            let output = call.output().expect("the binary runs");
+            let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
+            let is_list = parse(&output.stdout)["items"].is_array();
+            let is_error = parse(&output.stderr)["error"]["code"].is_string();
+            let is_right = match output.status.code() {
+                Some(0) => is_list,
+                // A usage error means that `arguments` needs a line for the command.
+                Some(2) => false,
+                _ => is_error && (is_list || output.stdout.is_empty()),
+            };
+            wrong.extend((!is_right).then(|| format!("{command} {more}: {output:?}")));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
