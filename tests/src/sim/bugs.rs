@@ -83,6 +83,8 @@ pub enum Bug {
     ReportsAreForgotten,
     /// The meta group gives the same ids again.
     MetaForgetsGrants,
+    /// The meta group applies orders without checking their conditions.
+    MetaIgnoresConditions,
     /// A leader takes an operation for outdated once its range has changed, be it by the operation itself.
     LeaderDropsOperations,
     /// The scheduler waits for a silent node for ever.
@@ -117,7 +119,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 53] = [
+    pub const ALL: [Bug; 54] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -156,6 +158,7 @@ impl Bug {
         Bug::MergeIsDenied,
         Bug::ReportsAreForgotten,
         Bug::MetaForgetsGrants,
+        Bug::MetaIgnoresConditions,
         Bug::LeaderDropsOperations,
         Bug::NobodyCountsAsDead,
         Bug::SchedulerIgnoresLabels,
@@ -244,6 +247,7 @@ impl Bug {
         matches!(
             self,
             Bug::LeaderDropsOperations
+                | Bug::MetaIgnoresConditions
                 | Bug::NobodyCountsAsDead
                 | Bug::SchedulerIgnoresLabels
                 | Bug::LiveVoterGoesForDead

@@ -216,6 +216,8 @@ pub(super) enum Step {
     Merged(GroupId, EntryId, Merging),
     /// The meta group knows that this group was merged away.
     Over(GroupId),
+    /// The meta group applied an order that did this harm.
+    HarmfulOrder(String),
     /// The state after the entries before.
     Reached(State),
     /// It begins to exist with this state, or a restart found it.

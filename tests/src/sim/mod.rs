@@ -30,6 +30,7 @@ mod mishaps;
 mod network;
 mod node;
 mod options;
+mod orders;
 mod panics;
 mod past;
 mod placing;

@@ -106,7 +106,7 @@ impl World {
         let ((group, from), node) = (self.draw_replica(), self.plan.node().0);
         let rng = self.plan.rng();
         let to = rng.chance(300).then_some(node);
-        let order = match (rng.below(16), placement.leaver, placement.death) {
+        let order = match (rng.below(19), placement.leaver, placement.death) {
             (0 | 1, ..) => return self.give(None),
             (2 | 3, ..) => {
                 let zone = rng.chance(800).then(|| placement.zone(rng.next()));
@@ -121,13 +121,14 @@ impl World {
             (9, _, Some((dead, when))) if when < self.now => of_node(dead, Wish::Replace),
             (10, ..) => of_range(group, Change::Lead { to }),
             (11, ..) => of_range(group, rng.pick(&[Change::Remove { from }, Change::Add { to }])),
+            (16.., _, death) => return self.give_two_orders(placement.drained, death.map(|(node, _)| node)),
             _ => of_range(group, Change::Move { from, to }),
         };
         self.give(Some(order));
     }
 
     /// Some group, and the node of one of its replicas.
-    fn draw_replica(&mut self) -> (GroupId, u64) {
+    pub(super) fn draw_replica(&mut self) -> (GroupId, u64) {
         let group = self.plan.rng().pick(&self.members.groups());
         let homes: Vec<&NodeId> = self.members.latest(group).1.nodes.values().collect();
         (group, self.plan.rng().pick(&homes).0)
@@ -139,7 +140,7 @@ impl World {
     }
 
     /// He says so to some node.
-    fn give(&mut self, order: Option<Order>) {
+    pub(super) fn give(&mut self, order: Option<Order>) {
         let (node, now) = (self.plan.node(), self.now);
         if self.steward(node).is_none() || self.node(node).paused_until > now {
             return;
@@ -160,6 +161,7 @@ impl World {
         });
         match command {
             Command::SetNode { state, .. } => self.totals.drains += u64::from(*state == NodeState::Draining),
+            Command::Maintain { .. } => self.totals.drains += 1,
             Command::Label { .. } => self.totals.labels += 1,
             Command::End { .. } => self.totals.cancels += 1,
             _ => {}

@@ -243,6 +243,10 @@ impl StateMachine for Product {
             Some(Bug::SplitIsIgnored | Bug::SplitMovesBorder) => {
                 self.machine.apply(group, &self.misread(entries), answers);
             }
+            bug if group == GroupId::META => {
+                let harm = super::orders::apply_and_check(&mut self.machine, entries, answers, bug);
+                self.news.extend(harm.into_iter().map(Step::HarmfulOrder));
+            }
             _ => self.machine.apply(group, entries, answers),
         }
         match self.bug {

@@ -8,9 +8,10 @@ use super::schedule::Happening;
 use super::trouble::{Phase, at};
 use super::world::World;
 use flotilla::balance::gather::compose;
-use flotilla::balance::orders::{Order, weigh};
+use flotilla::balance::orders::{Channel, Order, submit};
 use flotilla::balance::scheduler::{Begun, Planner};
 use flotilla::balance::{Health, Node, Picture};
+use flotilla::exit;
 use flotilla::meta::{
     Answer, Command, Due, Ending, Failed, Fleet, NodeRecord, NodeState, Placement, Planned,
 };
@@ -257,14 +258,17 @@ impl Steward {
     pub(super) fn order(&mut self, order: Option<Order>) {
         let replicator = Rc::clone(&self.replicator);
         let taken = async move {
-            let picture = picture(&replicator, None).await.ok()?;
-            let command = match order {
-                Some(order) => weigh(&picture, &order).ok()?.command?,
-                None => Command::End {
-                    id: picture.running.first()?.id,
-                    ending: Ending::Cancelled,
-                    reason: "by an operator".to_owned(),
-                },
+            if let Some(order) = order {
+                return submit(&Operator(&replicator), &order)
+                    .await
+                    .ok()?
+                    .decision
+                    .command;
+            }
+            let command = Command::End {
+                id: replicator.client.placement().await.ok()?.running.first()?.id,
+                ending: Ending::Cancelled,
+                reason: "by an operator".to_owned(),
             };
             let answer = replicator.client.order(&command).await.ok()?;
             (!matches!(answer, Answer::Refused(_))).then_some(command)
@@ -298,11 +302,31 @@ impl Steward {
     }
 }
 
+/// An operator's connection to the meta group, through one node.
+struct Operator<'a>(&'a Replicator<Played>);
+
+fn unanswered(why: &Failed) -> exit::Failure {
+    exit::Failure::new(exit::Code::Failed, why.to_string())
+}
+
+impl Channel for Operator<'_> {
+    type Error = exit::Failure;
+
+    async fn picture(&self) -> Result<Picture, exit::Failure> {
+        picture(self.0, None).await.map_err(|why| unanswered(&why))
+    }
+
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, exit::Failure> {
+        let answer = self.0.client.order(command).await;
+        answer.map(Some).map_err(|why| unanswered(&why))
+    }
+}
+
 /// What a node knows when it decides. Ranges weigh the same: nobody asks how much they are used.
 async fn picture(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<Picture, Failed> {
     let client = &replicator.client;
     let (overview, placement) = (client.overview(0).await?, client.placement().await?);
-    let map = client.map().await?;
+    let (map, maintenance) = (client.map().await?, client.maintenance().await?);
     let health = replicator.local.health.borrow();
     let node = |NodeRecord {
                     mut member, state, ..
@@ -319,7 +343,9 @@ async fn picture(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<Pi
         (member.node.0, node)
     };
     let nodes = overview.nodes.into_iter().map(node).collect();
-    Ok(compose(nodes, overview.meta.as_ref(), &map, placement))
+    let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
+    picture.set_maintenance(maintenance, |_| 0);
+    Ok(picture)
 }
 
 impl World {

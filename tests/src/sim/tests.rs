@@ -205,6 +205,7 @@ finds! {
     a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
     a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
     an_id_that_is_granted_twice_is_seen: MetaForgetsGrants, "ids are used once", 40;
+    orders_without_their_conditions_do_harm_together: MetaIgnoresConditions, "simultaneous orders", 40;
     an_operation_that_its_leader_drops_never_ends: LeaderDropsOperations, "every operation ends", 10;
     a_replica_that_stays_on_a_dead_node_breaks_the_rules: NobodyCountsAsDead, "is dead or leaves", 40;
     replicas_that_stay_in_one_zone_break_the_rules: SchedulerIgnoresLabels, "is farther from the others", 40;

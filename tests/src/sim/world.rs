@@ -311,6 +311,7 @@ impl World {
                         format!("{node} {group} is gone")
                     });
                 }
+                Step::HarmfulOrder(harm) => self.checkers.fail(super::orders::SERIAL, harm.clone()),
                 Step::Installed(_) => self.totals.installs += 1,
                 Step::Over(group) => self.members.end(*group, true),
                 Step::Merged(..) | Step::Opened(_) | Step::Reached(_) => {}
