@@ -4,15 +4,17 @@
 mod heat;
 pub(crate) mod inquiry;
 mod leaders;
+pub(crate) mod monitor;
 pub(crate) mod orders;
 mod page;
 pub(crate) mod past;
-pub(crate) mod problems;
 pub(crate) mod refresh;
 mod replica_row;
+mod report;
 pub(crate) mod stats;
+mod survey;
 mod traffic;
-mod troubles;
+pub(crate) mod warnings;
 
 use crate::apply::{Audits, Load, Loads};
 use crate::audit::Verdict;
@@ -76,6 +78,7 @@ pub(crate) struct Overview {
     pub(crate) view: View,
     pub(crate) transport: Weak<Transport>,
     pub(crate) health: Arc<Health>,
+    pub(crate) monitor: Arc<monitor::Monitor>,
     pub(crate) store: Weak<Store>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) slow: Arc<SlowLog>,
@@ -283,7 +286,7 @@ impl Admin for Overview {
             )));
         };
         self.runtime.clone().spawn(async move {
-            let told = serde_json::to_vec(&self.ask_all::<serde_json::Value>(&question).await);
+            let told = self.inquiry_json(&question).await;
             done(Response::Inquired(
                 told.expect("plain data always has a JSON form"),
             ));

@@ -1,5 +1,28 @@
-//! Is this node alive, and should clients be sent to it? A list of named checks, asked when somebody asks.
-//! It decides nothing and repairs nothing; `gateway/http.rs` shows it.
+//! Health: the verdict on the cluster, and the named checks behind `/livez` and `/readyz`.
+//!
+//! [`judge`] turns the [`Facts`] of a survey (`admin/survey.rs`) into a [`Verdict`]. `status`, `node stats`, `node safe-to-stop`, the safety
+//! checks of orders, `range explain`, `/readyz`, the page and the metrics all read that verdict. Nothing here repairs anything.
+
+mod facts;
+pub(crate) mod legacy;
+mod progress;
+#[cfg(test)]
+mod properties;
+mod range;
+pub(crate) mod readiness;
+#[cfg(test)]
+pub(crate) mod scenarios;
+mod summary;
+mod verdict;
+
+pub(crate) use facts::zone_of;
+pub use facts::{
+    Facts, Impairment, LedRanges, NodeFacts, NodeReport, RangeHomes, ReplicaState, Replicas, Response,
+};
+pub use progress::Progress;
+pub use range::{RangeHealth, Service};
+pub(crate) use verdict::{Counts, TROUBLES};
+pub use verdict::{Verdict, judge};
 
 use crate::metrics::Metrics;
 use std::fmt::Write;
@@ -40,6 +63,8 @@ pub struct Health {
     metrics: Arc<Metrics>,
     started: AtomicBool,
     draining: AtomicBool,
+    /// Whether an operator has drained the node. That is not what the check `not_draining` tests.
+    is_drained: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// What all checks of one kind said.
@@ -59,7 +84,15 @@ impl Health {
             metrics,
             started: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            is_drained: Box::new(|| false),
         }
+    }
+
+    /// Makes the report mention a drain while `is_drained` holds. A drained node stays ready, because it serves clients and because a restart
+    /// script waits for `/readyz` before it ends the drain.
+    pub(crate) fn noting_drain(mut self, is_drained: impl Fn() -> bool + Send + Sync + 'static) -> Health {
+        self.is_drained = Box::new(is_drained);
+        self
     }
 
     /// Everything that serves clients runs now.
@@ -103,6 +136,10 @@ impl Health {
     fn note(&self, report: &mut Report, kind: Kind, name: &str, answer: Result<(), String>) {
         self.metrics.health(kind.name(), name, answer.is_ok());
         match answer {
+            Ok(()) if name == "not_draining" && (self.is_drained)() => writeln!(
+                report.text,
+                "[+]{name} skipped: the node is drained, but it is not stopping and still serves clients"
+            ),
             Ok(()) => writeln!(report.text, "[+]{name} ok"),
             Err(why) => {
                 report.passed = false;
@@ -154,6 +191,21 @@ mod tests {
         let report = health.report(Kind::Ready);
         assert!(report.text.contains("[-]not_draining failed: stopping"));
         assert!(report.text.contains("[+]leaders ok"));
+    }
+
+    #[test]
+    fn a_drained_node_is_ready_and_says_that_it_is_drained() {
+        let health = health(Ok(())).noting_drain(|| true);
+        health.set_started();
+        let report = health.report(Kind::Ready);
+        assert!(
+            report.passed
+                && report
+                    .text
+                    .contains("[+]not_draining skipped: the node is drained")
+        );
+        health.set_draining();
+        assert!(!health.report(Kind::Ready).passed);
     }
 
     #[test]

@@ -164,6 +164,8 @@ impl Stages {
 pub struct Raft {
     /// Elections this node's replicas won.
     pub elections_won: Counter,
+    /// The elections among those that the previous leader asked for.
+    pub handovers: Counter,
     /// Changes of leader seen.
     pub leader_changes: Counter,
     /// Proposals handed to workers.
@@ -653,7 +655,11 @@ impl Maker<'_> {
         Raft {
             elections_won: self.counter(
                 "flotilla_raft_elections_won_total",
-                "Elections that replicas of this node won.",
+                "Elections that replicas of this node won, including handovers.",
+            ),
+            handovers: self.counter(
+                "flotilla_raft_handovers_total",
+                "Elections that replicas of this node won because the previous leader handed over, as in a drain or for balance.",
             ),
             leader_changes: self.counter(
                 "flotilla_raft_leader_changes_total",

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use transport_quic::CallError;
@@ -26,6 +26,10 @@ pub(super) const IDLE: f64 = 0.01;
 pub(crate) enum Question {
     /// `Stats`
     Stats,
+    /// `Facts`, from the node that is asked alone: it surveys the others. Without `fresh`, the survey may be a few seconds old.
+    Health { fresh: bool },
+    /// `NodeReport`, begun at most so many milliseconds ago.
+    Report { max_age_ms: u64 },
     /// `Vec<Slow>`
     Slow { reset: bool },
     /// `Hottest`
@@ -65,16 +69,35 @@ pub(crate) enum Silence {
 pub(crate) type Told<T> = BTreeMap<u64, Result<T, Silence>>;
 
 impl Overview {
+    /// Answers a client's question with the JSON form of a [`Told`].
+    pub(super) async fn inquiry_json(self: &Arc<Self>, question: &Question) -> serde_json::Result<Vec<u8>> {
+        let verdict = match question {
+            Question::Health { fresh: true } => self.survey(Duration::ZERO, true).await,
+            Question::Health { fresh: false } => self.monitor.recent().await,
+            _ => return serde_json::to_vec(&self.ask_all::<serde_json::Value>(question).await),
+        };
+        serde_json::to_vec(&Told::from([(self.node.0, Ok(&verdict.facts))]))
+    }
+
     /// Asks all nodes, for a second at most. Answers may be long, so they are made and read on other threads than the gateways'.
     pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         question: &Question,
     ) -> Told<T> {
+        self.ask_within(question, ANSWER_TIMEOUT).await
+    }
+
+    /// Asks all nodes, and waits up to `timeout` for their answers.
+    pub(super) async fn ask_within<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        question: &Question,
+        timeout: Duration,
+    ) -> Told<T> {
         let mut asked = JoinSet::new();
         for member in self.members() {
             let (answer, node) = (self.clone().ask(member.node, encode(question)), member.node);
             asked.spawn(async move {
-                let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+                let answer = tokio::time::timeout(timeout, answer).await;
                 (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))
             });
         }
@@ -90,6 +113,12 @@ impl Overview {
 
     /// Answers a node, which may be this one.
     pub(crate) fn respond(self: Arc<Self>, question: Bytes, reply: impl FnOnce(Bytes) + Send + 'static) {
+        if let Ok(Question::Report { max_age_ms }) = decode(&question) {
+            let runtime = self.runtime.clone();
+            runtime
+                .spawn(async move { reply(encode(&*self.report(Duration::from_millis(max_age_ms)).await)) });
+            return;
+        }
         let answer = move |this: Arc<Self>| decode(&question).map(|question| this.answer(&question));
         self.runtime
             .clone()
@@ -117,6 +146,8 @@ impl Overview {
     fn answer(&self, question: &Question) -> Bytes {
         match question {
             Question::Stats => encode(&self.stats()),
+            // `inquiry_json` and `respond` answer these two, because they wait for other nodes.
+            Question::Health { .. } | Question::Report { .. } => Bytes::new(),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),
             Question::Top => encode(&self.top.hottest(Instant::now())),

@@ -10,6 +10,7 @@ use multiraft::Outcome;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 /// The number of clients whose last picture is remembered. A command line sends its order right after it has
 /// received the picture. The order of a forgotten client is interpreted with the current picture.
@@ -59,7 +60,12 @@ impl Channel for NodeChannel {
     type Error = OrderError;
 
     async fn picture(&self) -> Result<Picture, OrderError> {
-        self.0.gatherer.picture().await.map_err(OrderError::Meta)
+        let (picture, verdict) = tokio::join!(self.0.gatherer.picture(), self.0.survey(Duration::ZERO, true));
+        let facts = Some(Arc::new(verdict.facts.clone()));
+        Ok(Picture {
+            facts,
+            ..picture.map_err(OrderError::Meta)?
+        })
     }
 
     async fn send(&self, command: &Command) -> Result<Option<Answer>, OrderError> {
@@ -98,7 +104,7 @@ impl NodeChannel {
         };
         let baseline = match client.and_then(|client| orders.baseline(client)) {
             Some(baseline) => baseline,
-            None => Baseline::of(&self.picture().await?),
+            None => Baseline::of(&self.0.gatherer.picture().await.map_err(OrderError::Meta)?),
         };
         match baseline.order_of(command) {
             Some(order) => Ok(submit(self, &order)

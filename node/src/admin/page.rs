@@ -4,19 +4,19 @@
 use super::Overview;
 use super::heat::rounded;
 use super::inquiry::{Question, Told};
-use super::problems::{problems, ranges};
 use super::stats::Stats;
+use super::warnings::warnings;
 use crate::cluster::ANSWER_TIMEOUT;
 use crate::cluster::clocks::wall_clock;
 use crate::descriptor::RangeDescriptor;
 use crate::gateway::native::Admin;
+use crate::health::{TROUBLES, Verdict};
 use crate::meta::{NodeState, Operation, OperationKind, OperationState};
-use crate::metrics::cluster::TROUBLES;
 use crate::options::values::escape;
 use flotilla_client::NodeRow;
 use multiraft::NodeId;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The number of finished operations that the page shows.
@@ -26,51 +26,70 @@ const ENDED_TRANSFERS: usize = 3;
 
 impl Overview {
     pub(crate) async fn cluster_json(self: Arc<Self>) -> Option<String> {
-        let (told, operations) = tokio::join!(self.ask_all(&Question::Stats), self.operations());
-        let write = move || self.cluster_of(&told, &operations).to_string();
+        let (told, operations, verdict) = tokio::join!(
+            self.ask_all(&Question::Stats),
+            self.operations(),
+            self.monitor.recent()
+        );
+        let write = move || self.cluster_of(&told, &operations, &verdict).to_string();
         tokio::task::spawn_blocking(write).await.ok()
     }
 
-    fn cluster_of(&self, told: &Told<Stats>, operations: &[Operation]) -> Value {
+    fn cluster_of(&self, told: &Told<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
         let now = wall_clock();
         let node = |node: NodeRow| {
+            let facts = verdict.facts.nodes.get(&node.id);
+            let stats = told.get(&node.id).and_then(|stats| stats.clone().ok());
             json!({
                 "id": node.id,
                 "address": node.address,
-                "live": node.live,
+                "http": facts.map(|facts| &facts.http),
+                "live": facts.map_or(node.live, |_| verdict.facts.report(node.id).is_some()),
+                "mayStop": verdict.may_stop(node.id),
+                "replacedInSeconds": facts.and_then(|facts| facts.replaced_in_seconds),
                 "member": self.state_of(NodeId(node.id)).map(|state| state.to_string()),
                 "labels": node.labels.into_iter().collect::<BTreeMap<_, _>>(),
                 "replicas": node.replicas,
                 "leads": node.leads,
-                "stats": told.get(&node.id).and_then(|stats| stats.as_ref().ok()),
+                "stats": stats.map(|stats| stats.judged(node.id, verdict)),
             })
         };
         json!({
             "clusterId": self.cluster,
             "node": self.node.0,
             "now": now,
-            "problems": problems(told, now),
-            "ranges": ranges(told),
+            "healthy": verdict.is_healthy(),
+            "problems": ([verdict.problems.clone(), warnings(told, now)].concat()),
+            "notes": verdict.notes,
+            "replicas": verdict.replicas_text(),
+            "zones": verdict.zones_text(),
+            "ranges": verdict.counts(),
             "nodes": self.nodes().into_iter().map(node).collect::<Vec<_>>(),
             "operations": operations.iter().map(operation).collect::<Vec<_>>(),
         })
     }
 
     pub(crate) async fn ranges_json(self: Arc<Self>) -> Option<String> {
-        let used = self.all_used(true).await;
+        let (used, verdict) = tokio::join!(self.all_used(true), self.monitor.recent());
         let write = move || {
-            let sight = self.sight();
             let range = |range: &RangeDescriptor| {
                 let (_, rates, bytes) = used.get(&range.group.0).copied().unwrap_or_default();
                 let [reads, writes, written] = rates.map(|rate| rounded(rate.into()));
-                let leader = self.leader_in(&sight, range.group);
-                let troubles = TROUBLES.into_iter().zip(sight.troubles(range, leader));
+                let id = range.group.0;
+                // A range that was split off after the survey is not in the verdict yet.
+                let leader = match verdict.range(id) {
+                    Some(_) => verdict.leader(id),
+                    None => self.leader(range).map(|node| node.0),
+                };
+                let troubles = TROUBLES.into_iter().zip(verdict.troubles(id));
+                let homes: BTreeSet<u64> = range.replicas.values().map(|node| node.0).collect();
                 json!({
                     "id": range.group.0,
                     "start": escape(&range.start),
                     "end": range.end.as_deref().map(escape),
-                    "leader": leader.map(|node| node.0),
-                    "homes": range.replicas.values().map(|node| node.0).collect::<Vec<_>>(),
+                    "leader": leader,
+                    "homes": homes,
+                    "replicas": replicas(&verdict, id),
                     "bytes": bytes,
                     "reads": reads,
                     "writes": writes,
@@ -119,6 +138,16 @@ impl Overview {
         all.truncate(running.count() + ENDED);
         all
     }
+}
+
+fn replicas(verdict: &Verdict, id: u64) -> Vec<Value> {
+    let Some(range) = verdict.range(id) else {
+        return Vec::new();
+    };
+    let states = range.states.iter();
+    states
+        .map(|(node, state)| json!({ "node": node, "votes": range.votes(*node), "state": state }))
+        .collect()
 }
 
 fn operation(operation: &Operation) -> Value {

@@ -110,7 +110,6 @@ impl Overview {
 
     /// Every node keeps the use of all ranges: what it showed of the past must not change when another one is lost.
     fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, Used>) {
-        self.doubt_leaders();
         let hottest = self.top.hottest(Instant::now());
         let hottest = [hottest.keys, hottest.tags, hottest.clients];
         for (gauge, hottest) in self.metrics.own.hottest.iter().zip(hottest) {

@@ -2,6 +2,7 @@
 
 use super::Overview;
 use crate::gateway::resp::RespCounters;
+use crate::health::Verdict;
 use crate::metrics::turns::Turns;
 use crate::metrics::{Api, Metrics, Raft, raise};
 use crate::options::NodeOptions;
@@ -47,22 +48,8 @@ pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCount
 impl Overview {
     /// Those of the cluster, and of how this node does in it.
     pub(crate) fn refresh(&self) {
-        let (sight, cluster, own) = (self.sight(), &self.metrics.cluster, &self.metrics.own);
-        let (ranges, needing) = self.count_troubles(&sight);
-        cluster.ranges.set(shown(ranges.total));
-        let troubles = [ranges.no_leader, ranges.no_majority, ranges.short, ranges.at_risk];
-        cluster
-            .unhealthy
-            .iter()
-            .zip(troubles)
-            .for_each(|(gauge, count)| gauge.set(shown(count)));
-        cluster.nodes_live.set(sight.live.len() as i64);
-        cluster
-            .nodes_unreachable
-            .set((sight.nodes - sight.live.len()) as i64);
-        cluster
-            .meta_has_leader
-            .set(self.leader_in(&sight, GroupId::META).is_some().into());
+        let (verdict, cluster, own) = (self.monitor.verdict(), &self.metrics.cluster, &self.metrics.own);
+        export_verdict(&self.metrics, &verdict);
         cluster
             .meta_is_leader
             .set(self.view.leads(GroupId::META).is_some().into());
@@ -73,7 +60,6 @@ impl Overview {
                 gauge.set(running.filter(|it| it.planned.kind.to_string() == *kind).count() as i64);
             }
         }
-        own.needing.set(shown(needing));
         let (state, faults) = (self.state_of(self.node), self.gatherer.fitness.condition().faults);
         own.state
             .iter()
@@ -110,6 +96,29 @@ impl Overview {
             self.metrics.peer(peer.peer.0).lag.set(shown(entries));
         }
     }
+}
+
+fn export_verdict(metrics: &Metrics, verdict: &Verdict) {
+    let (cluster, node) = (&metrics.cluster, verdict.facts.observer);
+    cluster.healthy.set(verdict.is_healthy().into());
+    cluster.ranges.set(shown(verdict.counts().total));
+    let unhealthy = cluster.unhealthy.iter().zip(verdict.trouble_counts());
+    unhealthy.for_each(|(gauge, count)| gauge.set(shown(count)));
+    let (live, all) = verdict.live_nodes();
+    cluster.nodes_live.set(live as i64);
+    cluster.nodes_unreachable.set((all - live) as i64);
+    cluster
+        .meta_has_leader
+        .set(verdict.leader(GroupId::META.0).is_some().into());
+    let tolerated = verdict
+        .zones
+        .keys()
+        .filter(|zone| verdict.tolerates_loss_of(zone))
+        .count();
+    cluster.zones_tolerated.set(tolerated as i64);
+    cluster.zones_needed.set((verdict.zones.len() - tolerated) as i64);
+    metrics.own.needing.set(verdict.ranges_needing(node).len() as i64);
+    metrics.own.safe_to_stop.set(verdict.may_stop(node).into());
 }
 
 /// Those that follow from the options.

@@ -1,8 +1,8 @@
 //! How a node does, in the figures that are asked for in an incident: a row of `flotilla node stats`, and of the page.
 
 use super::Overview;
-use super::troubles::Counts;
 use crate::cluster::fitness::described;
+use crate::health::{Counts, Verdict};
 use crate::metrics::tally::Tally;
 use crate::start::memory;
 use multiraft::GroupId;
@@ -53,6 +53,23 @@ pub(crate) struct Stats {
     pub(crate) ca_ends: u64,
     pub(crate) clock_ahead_seconds: f64,
     pub(crate) log_level: String,
+    /// The disk space that may still be used up before writes are refused. `None` if the node does not say.
+    pub(crate) room_bytes: Option<u64>,
+    /// Whether `flotilla node safe-to-stop` would agree.
+    pub(crate) may_stop: bool,
+}
+
+impl Stats {
+    /// Fills in the fields of `node` that follow from the verdict.
+    pub(crate) fn judged(self, node: u64, verdict: &Verdict) -> Stats {
+        Stats {
+            ranges_needing_it: verdict.ranges_needing(node).len() as u64,
+            ranges: verdict.counts(),
+            meta_leader: verdict.leader(GroupId::META.0),
+            may_stop: verdict.may_stop(node),
+            ..self
+        }
+    }
 }
 
 /// What was counted until some moment.
@@ -73,7 +90,7 @@ impl Overview {
     }
 
     pub(super) fn stats(&self) -> Stats {
-        let (now, sight, tls) = (self.mark(), self.sight(), &self.metrics.tls);
+        let (now, tls) = (self.mark(), &self.metrics.tls);
         let before = self.past().marks.front().cloned().unwrap_or_else(|| now.clone());
         let (tally, seconds) = (
             now.tally.since(&before.tally),
@@ -84,12 +101,11 @@ impl Overview {
             .upgrade()
             .map(|store| store.stats())
             .unwrap_or_default();
-        let (ranges, ranges_needing_it) = self.count_troubles(&sight);
         let past = self.past();
         let (behind, failed_checks, disk_bytes) =
             (past.behind.clone(), past.failed_checks.clone(), past.disk_bytes);
         drop(past);
-        Stats {
+        let stats = Stats {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::COMMIT.to_owned(),
             uptime_seconds: self.started.elapsed().as_secs(),
@@ -115,13 +131,16 @@ impl Overview {
             behind,
             barred: self.audits.barred().len() as u64,
             scrub_errors: store.scrub_errors,
-            ranges_needing_it,
-            ranges,
-            meta_leader: self.leader_in(&sight, GroupId::META).map(|node| node.0),
             certificate_ends: tls.node_expiry.get().unsigned_abs().saturating_mul(1000),
             ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),
             clock_ahead_seconds: self.metrics.clock.ahead.get(),
             log_level: crate::log::level(),
-        }
+            room_bytes: (store.free_bytes != u64::MAX).then(|| {
+                let available = store.free_bytes.saturating_add(store.reusable_bytes);
+                available.saturating_sub(store.needed_bytes)
+            }),
+            ..Stats::default()
+        };
+        stats.judged(self.node.0, &self.monitor.verdict())
     }
 }

@@ -4,9 +4,11 @@ use super::board::{Board, lacks};
 use super::even::MOVES_OF_A_RANGE_MAX;
 use super::picture::{Health, Node, Picture};
 use super::plan::{Plan, plan};
+use super::redundancy::verdict;
 use super::repair::{because, near, need, obstacle};
 use super::score::is_worth_it;
 use super::words;
+use crate::health::{RangeHealth, ReplicaState, Service, Verdict};
 use crate::meta::{NodeState, OperationKind, Planned};
 use multiraft::NodeId;
 use serde::Serialize;
@@ -19,7 +21,7 @@ pub struct RangeStory {
     pub range: u64,
     /// Replicas that it should have.
     pub wanted: usize,
-    /// Replicas that are there.
+    /// Replicas that are there and have caught up.
     pub live: usize,
     /// The node that leads it, if one does.
     pub leader: Option<u64>,
@@ -104,8 +106,8 @@ pub fn explain_range(picture: &Picture, range: u64) -> Option<RangeStory> {
     Some(RangeStory {
         range,
         wanted: view.board.wanted(at),
-        live: live(picture, &known.homes),
-        leader: known.leader,
+        live: view.verdict.range(range).map_or(0, |health| health.available),
+        leader: view.leader(range),
         homes: homes.map(|id| reason(*id, view.why_here(at, *id))).collect(),
         others: others
             .map(|(id, node)| reason(*id, view.why_not(at, *id, node)))
@@ -147,6 +149,7 @@ struct View<'a> {
     picture: &'a Picture,
     board: Board<'a>,
     plan: Plan,
+    verdict: Verdict,
     /// Steps of the plan, by range.
     steps: BTreeMap<u64, usize>,
     /// What blocks ranges.
@@ -168,7 +171,71 @@ impl<'a> View<'a> {
             steps: steps.collect(),
             blocked: blocked.collect(),
             plan,
+            verdict: verdict(picture),
         }
+    }
+
+    /// Returns the leader that the survey found, or else the last one that the meta group heard of.
+    fn leader(&self, range: u64) -> Option<u64> {
+        match self.picture.facts {
+            Some(_) => self.verdict.leader(range),
+            None => self.picture.ranges[&range].leader,
+        }
+    }
+
+    /// Says what an unhealthy range waits for. Returns `None` if it is healthy.
+    fn trouble(&self, id: u64) -> Option<String> {
+        let Some(health) = self.verdict.range(id) else {
+            return Some("the range was split off or merged a moment ago".to_owned());
+        };
+        let missing = health.states.iter().filter(|(node, _)| health.votes(**node));
+        let missing: Vec<String> = missing
+            .filter_map(|(node, state)| {
+                Some(format!(
+                    "the replica on node {node} {}",
+                    self.absence(*node, *state)?
+                ))
+            })
+            .collect();
+        match health.service {
+            _ if self.verdict.frozen.contains(&id) => {
+                Some("the range is frozen for a merge, and serves no keys until that ends".to_owned())
+            }
+            Service::NoLeader => Some("the replicas have yet to elect a leader".to_owned()),
+            Service::Unknown => Some("no leader has reported on the range: ask another node".to_owned()),
+            _ if self.verdict.wrong_clocks.contains(&id) => {
+                Some("the range's clock is wrong (`flotilla range repair-clock`)".to_owned())
+            }
+            _ => (!missing.is_empty()).then(|| missing.join("; ")),
+        }
+    }
+
+    /// Says why a replica in this state does not count, and what happens to it. Returns `None` if it counts.
+    fn absence(&self, node: u64, state: ReplicaState) -> Option<String> {
+        let why = match state {
+            ReplicaState::Current | ReplicaState::Unreported => return None,
+            ReplicaState::Lagging => "is catching up",
+            ReplicaState::Snapshot => "waits for a snapshot",
+            ReplicaState::Silent => "does not answer the leader",
+            ReplicaState::CutOff => "is cut off from the leader",
+            ReplicaState::Barred => "is barred",
+            ReplicaState::Unconfirmed => "is not known to have caught up",
+            ReplicaState::Down => {
+                let left = self
+                    .verdict
+                    .facts
+                    .nodes
+                    .get(&node)
+                    .and_then(|node| node.replaced_in_seconds);
+                return Some(match left {
+                    Some(seconds @ 1..) => {
+                        format!("is down, and is replaced if it is not back in {seconds} s")
+                    }
+                    _ => "is down".to_owned(),
+                });
+            }
+        };
+        Some(why.to_owned())
     }
 
     /// The step that is planned for the range.
@@ -207,6 +274,8 @@ impl<'a> View<'a> {
             let why = because(&self.board, &need);
             let why = format!("{why}. Its turn comes when fewer others are on their way");
             (Outlook::Waiting, why)
+        } else if let Some(why) = self.trouble(placed.id) {
+            (Outlook::Waiting, why)
         } else if let Some(step) = self.step(placed.id) {
             (Outlook::Planned, described(step))
         } else if lacks > 0 {
@@ -223,13 +292,21 @@ impl<'a> View<'a> {
         let Some(node) = self.picture.nodes.get(&id) else {
             return "it is unknown".to_owned();
         };
-        let leads = match self.picture.ranges[&self.board.ranges[at].id].leader == Some(id) {
+        let range = self.board.ranges[at].id;
+        let state = |health: &RangeHealth| health.states.get(&id).copied().filter(|_| health.has_leader());
+        let absence = self
+            .verdict
+            .range(range)
+            .and_then(state)
+            .and_then(|state| self.absence(id, state));
+        let leads = match self.leader(range) == Some(id) {
             true => "it leads the range; ",
             false => "",
         };
         let site = self.board.site(id).expect("all nodes have one");
         let why = match self.board.nodes[site].flaw {
             Some(_) => obstacle(node, &self.picture.settings).map(|why| format!("it {why}")),
+            None if absence.is_some() => absence.map(|why| format!("its replica {why}")),
             None if !is_live(self.picture, id) => Some("it is silent, and may come back".to_owned()),
             None if node.is_full() => {
                 Some("its disk is nearly full: give it space, or decommission it".to_owned())
@@ -267,23 +344,33 @@ impl<'a> View<'a> {
             board.crowd(at, *home, taker.place) <= here
         };
         let average = board.average(|node| node.may_take, |node| node.replicas);
-        let share = words::beside(taker.replicas.weight.total(), average.total());
         let helps = |home: &usize| {
             let giver = &board.nodes[*home].replicas.weight;
             is_worth_it(giver, &taker.replicas.weight, &placed.replica, &average)
         };
         let mut as_far = homes.filter(as_far).peekable();
-        if as_far.peek().is_none() {
-            "replicas of the range would be nearer to each other".to_owned()
+        // If the node's zone has a replica, the node could only take that one's place.
+        let zone = self.picture.settings.spread.first().and_then(|name| {
+            let value = taker.node.labels.get(name)?;
+            let mut homes = placed.homes.iter().map(|home| &board.nodes[*home]);
+            let other = homes.find(|home| home.node.labels.get(name) == Some(value))?;
+            Some(format!(
+                "{name} {value} has a replica already (node {})",
+                other.id
+            ))
+        });
+        let why = if as_far.peek().is_none() {
+            "a move to it would spread the replicas less widely"
         } else if !as_far.any(|home| helps(&home)) {
-            format!("it has {share} to do, and a move that the rules allow would not even that out")
+            "a move to it would not improve the balance"
         } else if self.picture.settings.is_paused {
-            format!("it has {share} to do, but balancing is paused")
+            "a move to it would improve the balance, but balancing is paused"
         } else if placed.range.moves >= MOVES_OF_A_RANGE_MAX {
-            format!("it has {share} to do, but the range was moved too often lately")
+            "a move to it would improve the balance, but the range was moved too often in the last hour"
         } else {
-            format!("it has {share} to do, and gets replicas of ranges that even that out more")
-        }
+            "moving other ranges to it improves the balance more"
+        };
+        zone.map_or(why.to_owned(), |zone| format!("{zone}, and {why}"))
     }
 }
 
@@ -294,10 +381,6 @@ fn reason(node: u64, why: String) -> Reason {
 fn is_live(picture: &Picture, node: u64) -> bool {
     let node = picture.nodes.get(&node);
     node.is_some_and(|node| node.health == Health::Live)
-}
-
-fn live(picture: &Picture, homes: &[u64]) -> usize {
-    homes.iter().filter(|home| is_live(picture, **home)).count()
 }
 
 /// An operation, and why.

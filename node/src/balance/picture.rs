@@ -26,6 +26,9 @@ pub struct Picture {
     /// the scheduler removes it. Sent after the other fields: see [`Picture::encode`].
     #[serde(skip)]
     pub maintenance: BTreeMap<u64, u64>,
+    /// A survey of the cluster's health, for the safety checks of orders (`redundancy::verdict`). It is not sent with the picture.
+    #[serde(skip)]
+    pub facts: Option<std::sync::Arc<crate::health::Facts>>,
 }
 
 /// The value of [`Node::unfit`] for a node that has a link but did not answer. A link outlives a killed

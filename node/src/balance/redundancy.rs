@@ -1,145 +1,80 @@
-//! How many replicas of the ranges are there, and what may stop without harm: the line `replicas` of `flotilla status`. Pure.
+//! Connects the picture with the verdict on health: gives orders and explanations their verdict, and tells `flotilla status` when missing
+//! replicas will be back. Pure.
 
-use super::orders::{answers, counted, is_full, is_up, named, wanted};
+use super::orders::{answers, counted, is_up};
 use super::{Health, Picture, Range, plan};
-use multiraft::GroupId;
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Replicas, Response, Verdict, judge, legacy, zone_of,
+};
+use std::collections::BTreeSet;
 
-/// What the cluster bears.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Redundancy {
-    /// Replicas that a range should have.
-    wanted: usize,
-    /// Ranges by the number of replicas that are there.
-    ranges: BTreeMap<usize, usize>,
-    /// Ranges that can decide nothing, the meta group among them.
-    lost: Vec<u64>,
-    /// So many nodes may stop, whichever they are.
-    spare: usize,
-    /// Nodes without which some range could decide nothing.
-    needed: Vec<u64>,
-    /// Nodes that are there.
-    up: usize,
-    /// Nodes with replicas that are not.
-    down: Vec<u64>,
-    /// Nodes with replicas whose disks are nearly full.
-    full: Vec<u64>,
-    /// When what is missing is back, if anything is.
-    outlook: Option<String>,
+/// Returns the verdict for the picture's survey. The states of the nodes and the rules come from the picture, because an order is made
+/// conditional on those.
+pub(crate) fn verdict(picture: &Picture) -> Verdict {
+    let mut facts = picture
+        .facts
+        .as_deref()
+        .cloned()
+        .unwrap_or_else(|| presumed_facts(picture));
+    for (id, node) in &picture.nodes {
+        facts.nodes.entry(*id).or_default().state = node.state;
+    }
+    (facts.replicas, facts.is_confirmed) = (picture.settings.replicas, true);
+    judge(facts)
 }
 
-impl Redundancy {
-    pub(crate) fn of(picture: &Picture) -> Redundancy {
-        let mut found = Redundancy {
-            wanted: usize::from(picture.settings.replicas),
-            spare: usize::MAX,
-            up: picture.nodes.keys().filter(|node| is_up(picture, **node)).count(),
-            ..Redundancy::default()
+/// Returns the facts for a picture without a survey, such as that of a forecast. Live nodes are presumed to reach each other and to have
+/// caught up, and one of them is presumed to lead each range.
+fn presumed_facts(picture: &Picture) -> Facts {
+    let live: BTreeSet<u64> = picture
+        .nodes
+        .keys()
+        .copied()
+        .filter(|id| is_up(picture, *id))
+        .collect();
+    let leader = |range: &Range| range.voters().find(|home| answers(picture, range, *home));
+    let replicas = |range: &Range| Replicas {
+        voters: range.voters().collect(),
+        learners: range.learners.iter().copied().collect(),
+        ..Replicas::default()
+    };
+    let ranges = || picture.ranges.iter();
+    let nodes = picture.nodes.iter().map(|(&id, node)| {
+        let led = ranges().filter(|(_, range)| leader(range) == Some(id));
+        let barred = ranges().filter(|(_, range)| range.barred.contains(&id));
+        let report = NodeReport {
+            links: live.clone(),
+            impairment: legacy::impairment(&node.unfit),
+            barred: barred.map(|(id, _)| *id).collect(),
+            led: LedRanges::group(led.map(|(id, range)| ((*id, 0), replicas(range)))),
+            ..NodeReport::default()
         };
-        let (mut needed, mut down, mut full) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        for (id, range) in &picture.ranges {
-            let there: Vec<u64> = range
-                .voters()
-                .filter(|home| answers(picture, range, *home))
-                .collect();
-            let least = range.voters().count() / 2 + 1;
-            if GroupId(*id) != GroupId::META {
-                let count = counting(picture, range, wanted(picture, *id));
-                *found.ranges.entry(count).or_default() += 1;
-            }
-            found.lost.extend((there.len() < least).then_some(*id));
-            // A replica on a full disk votes, but soon takes no more writes.
-            let (short, able): (Vec<u64>, Vec<u64>) =
-                there.into_iter().partition(|home| is_full(picture, *home));
-            found.spare = found.spare.min(able.len().saturating_sub(least));
-            if able.len() <= least {
-                needed.extend(able);
-            }
-            full.extend(short);
-            down.extend(range.homes.iter().copied().filter(|home| !is_up(picture, *home)));
-        }
-        found.needed = needed.into_iter().collect();
-        found.down = down.into_iter().collect();
-        found.full = full.into_iter().collect();
-        if found.lost.is_empty() && found.ranges.keys().any(|there| *there < found.wanted) {
-            found.outlook = outlook(picture, &found.down);
-        }
-        found
-    }
-
-    /// Every range has all its replicas, and any one node may stop.
-    #[cfg(test)]
-    pub(super) fn is_whole(&self) -> bool {
-        let short = self.ranges.keys().any(|there| *there < self.wanted);
-        !short && self.lost.is_empty() && self.spare > 0
-    }
-
-    /// In a line.
-    pub(crate) fn text(&self) -> String {
-        let mut ranges = self.ranges.iter().rev();
-        let Some((most, count)) = ranges.next() else {
-            return "no range is known yet".to_owned();
+        let facts = NodeFacts {
+            zone: zone_of(&node.labels, &picture.settings),
+            response: if live.contains(&id) {
+                Response::Report(report)
+            } else {
+                Response::Unreachable
+            },
+            ..NodeFacts::default()
         };
-        let first = match count {
-            1 => "1 range".to_owned(),
-            count => format!("{count} ranges"),
-        };
-        let mut text = format!("{first} with {most} of {} replicas", self.wanted);
-        for (replicas, count) in ranges {
-            text.push_str(&format!(", {count} with {replicas}"));
-        }
-        if !self.down.is_empty() {
-            let verb = if self.down.len() == 1 { "is" } else { "are" };
-            text.push_str(&format!("; {} {verb} down", named("node", &self.down)));
-        }
-        text.extend(self.lack_of_space().map(|lack| format!("; {lack}")));
-        let outlook = self.outlook.as_ref().map(|outlook| format!("; {outlook}"));
-        format!("{text}; {}{}", self.bears(), outlook.unwrap_or_default())
-    }
-
-    /// Whose disks are nearly full, if anybody's are.
-    pub(crate) fn lack_of_space(&self) -> Option<String> {
-        (!self.full.is_empty()).then(|| format!("disk space is short on {}", named("node", &self.full)))
-    }
-
-    fn bears(&self) -> String {
-        match (&self.lost[..], self.spare) {
-            ([], 0) if self.needed.len() == self.up || self.needed.is_empty() => {
-                "no node may stop".to_owned()
-            }
-            ([], 0) => format!("{} must not stop", named("node", &self.needed)),
-            ([], 1) => "any one node may stop".to_owned(),
-            ([], spare) => format!("any {spare} nodes may stop"),
-            (lost, _) => format!("no majority in {}", named("range", lost)),
-        }
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        let complete = self.ranges.get(&self.wanted).copied().unwrap_or_default();
-        json!({
-            "wanted": self.wanted,
-            "completeRanges": complete,
-            "rangesWithoutMajority": self.lost,
-            "nodesThatMayStop": if self.lost.is_empty() { self.spare } else { 0 },
-            "nodesDown": self.down,
-            "nodesShortOfSpace": self.full,
-        })
+        (id, facts)
+    });
+    Facts {
+        nodes: nodes.collect(),
+        ranges: RangeHomes::group(ranges().map(|(id, range)| (*id, range.homes.iter().copied().collect()))),
+        is_paused: picture.settings.is_paused,
+        ..Facts::default()
     }
 }
 
-/// Replicas of the range that count. A learner does only while it waits for a companion: otherwise it would vote if it had caught up.
-fn counting(picture: &Picture, range: &Range, wanted: usize) -> usize {
-    let counts = |home: &&u64| range.homes.len() < wanted || !range.learners.contains(home);
-    let homes = range.homes.iter().filter(counts);
-    homes
-        .filter(|home| answers(picture, range, **home))
-        .count()
-        .min(wanted)
-}
-
-/// When the replicas that are missing are back. None: there never were more nodes.
-fn outlook(picture: &Picture, down: &[u64]) -> Option<String> {
+/// Says when the missing replicas will be back. Returns `None` if none is missing, or if no repair is needed or possible.
+pub(crate) fn outlook(picture: &Picture, verdict: &Verdict) -> Option<String> {
+    let (counts, mut down) = (verdict.counts(), verdict.nodes_down());
+    down.retain(|id| !picture.maintenance.contains_key(id));
+    if counts.short == 0 || counts.no_majority > 0 || !picture.hold.is_empty() {
+        return None;
+    }
     let running = picture.running.iter().map(|operation| &operation.planned);
     let coming = running.filter(|planned| planned.kind.changes(planned.node).0.is_some());
     if let count @ 1.. = coming.count() {
@@ -150,9 +85,11 @@ fn outlook(picture: &Picture, down: &[u64]) -> Option<String> {
     }
     let (mut then, mut seconds) = (picture.clone(), 0);
     for (_, node) in then.nodes.iter_mut().filter(|(id, _)| down.contains(id)) {
-        if let Health::Silent(silent) = node.health {
-            seconds = seconds.max(picture.dead_after.saturating_sub(silent));
-        }
+        seconds = seconds.max(match node.health {
+            Health::Live => picture.dead_after,
+            Health::Silent(silent) => picture.dead_after.saturating_sub(silent),
+            Health::Dead => 0,
+        });
         node.health = Health::Dead;
     }
     let plan = plan(&then);
@@ -172,7 +109,11 @@ mod tests {
     use crate::cluster::fitness::{Fault, described};
 
     fn text(picture: &Picture) -> String {
-        Redundancy::of(picture).text()
+        let verdict = verdict(picture);
+        let parts = [verdict.replicas_text()]
+            .into_iter()
+            .chain(outlook(picture, &verdict));
+        parts.collect::<Vec<_>>().join("; ")
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::even::MOVES_OF_A_RANGE_MAX;
 use super::picture::{Health, Node, Picture, Range};
 use super::plan::{Plan, plan};
 use super::properties::check;
-use super::redundancy::Redundancy;
+use super::redundancy::verdict;
 
 use crate::meta::{NodeState, Operation, OperationKind, OperationState, Planned};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -413,8 +413,12 @@ fn settle(world: &mut World) {
         .sum();
     // Now and then one of 60 measurements tells what none before it did.
     assert!(begun <= 3, "{begun} operations in an hour of peace");
-    let found = Redundancy::of(&world.picture);
-    assert!(found.is_whole(), "{}", found.text());
+    let found = verdict(&world.picture);
+    assert!(
+        found.counts().short == 0 && found.spare() > 0,
+        "{}",
+        found.replicas_text()
+    );
     for (id, range) in world.picture.ranges.iter().filter(|(id, _)| **id > 1) {
         let zones = range
             .homes

@@ -415,10 +415,16 @@ fn a_range_says_why_it_is_where_it_is() {
         "{told:?}"
     );
     let why = |node: u64| &told.others.iter().find(|other| other.node == node).unwrap().why;
-    assert!(why(4).contains("would not even that out"), "{}", why(4));
+    assert!(
+        why(4).starts_with("zone c has a replica already (node 3)"),
+        "{}",
+        why(4)
+    );
     assert!(why(6).contains("is drained"), "{}", why(6));
-    node(&mut picture, 3).health = Health::Dead;
     let next = |picture: &Picture, range| explain_range(picture, range).unwrap().next;
+    node(&mut picture, 3).health = Health::Silent(9);
+    assert_eq!(next(&picture, 2).why, "the replica on node 3 is down");
+    node(&mut picture, 3).health = Health::Dead;
     assert_eq!(next(&picture, 2).state, Outlook::Planned);
     picture.running = vec![running(OperationKind::MoveReplica { from: NodeId(3) }, 2, 4)];
     let now = next(&picture, 2);

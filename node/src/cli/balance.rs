@@ -217,8 +217,8 @@ fn remarks(picture: &Picture, id: u64, node: &Node) -> Vec<String> {
     let state = (node.state != NodeState::Joined).then(|| node.state.to_string());
     let health = match node.health {
         Health::Live => None,
-        Health::Silent(seconds) => Some(format!("down for {seconds} s")),
-        Health::Dead => Some("lost".to_owned()),
+        Health::Silent(seconds) => Some(format!("unreachable for {seconds} s")),
+        Health::Dead => Some("unreachable (lost)".to_owned()),
     };
     let unfit = Some(node.unfit.clone()).filter(|unfit| !unfit.is_empty());
     [state, maintenance, health, unfit]

@@ -1,8 +1,8 @@
 //! `flotilla range explain` and `node explain`: why replicas are where they are, and what comes next.
 
 use super::connect::{ConnectArguments, with_client};
-use super::order;
 use super::output::{self, Align, Format, json_list, table};
+use super::survey;
 use crate::balance::explain::{Next, NodeStory, RangeStory, Reason};
 use crate::balance::{Picture, explain_node, explain_range};
 use crate::exit::{Code, Failure};
@@ -47,7 +47,7 @@ fn tell<T: Serialize>(
 ) -> Result<(), Failure> {
     let id = arguments.id;
     let picture = with_client(&arguments.connection, async |client| {
-        order::picture(&client).await
+        survey::surveyed_picture(&client).await
     })?;
     let story = explain(&picture, id).ok_or_else(|| {
         Failure::new(Code::NotFound, format!("there is no {what} {id}"))

@@ -34,7 +34,7 @@ pub(super) async fn through<T: DeserializeOwned>(
 }
 
 /// One answer that is not what it should be does not spoil the others.
-fn understood<T: DeserializeOwned>(told: Told<Value>) -> Told<T> {
+pub(super) fn understood<T: DeserializeOwned>(told: Told<Value>) -> Told<T> {
     let read = |answer: Value| serde_json::from_value(answer).map_err(|_| Silence::NotUnderstood);
     told.into_iter()
         .map(|(node, answer)| (node, answer.and_then(read)))

@@ -21,12 +21,15 @@ mod ops;
 mod order;
 pub mod output;
 pub mod profile;
+mod safe_to_stop;
 mod shell;
 mod slow;
 mod split;
 mod start;
 mod stats;
+mod status;
 mod stuck;
+mod survey;
 mod top;
 mod watch;
 
@@ -69,7 +72,7 @@ enum Command {
     #[command(subcommand)]
     Cert(cert::CertCommand),
     /// Show the cluster in one screen; exit code 5 if it is not healthy.
-    Status(cluster::StatusArguments),
+    Status(status::StatusArguments),
     /// Show the slow requests of all nodes, and where their time went.
     Slow(slow::SlowArguments),
     /// Show the hottest keys, tags and clients.
@@ -217,7 +220,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Start(arguments) => start::start(&arguments),
         Command::Init(arguments) => init::run(&arguments, output),
         Command::Cert(command) => cert::run(command, output),
-        Command::Status(arguments) => cluster::status(&arguments, output),
+        Command::Status(arguments) => status::run(&arguments, output),
         Command::Slow(arguments) => slow::run(&arguments, output),
         Command::Top(arguments) => top::run(&arguments, output),
         Command::Range(command) => cluster::ranges(&command, output),

@@ -4,6 +4,7 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::meta::not_understood;
 use super::output::{self, Format, json_list};
+use super::survey::surveyed_picture;
 use crate::balance::Picture;
 use crate::balance::orders::{Channel, Order, Submitted, operation_of, submit, weigh};
 use crate::exit::{Code, Failure};
@@ -101,7 +102,7 @@ pub(super) fn run(order: &Order, arguments: &OrderArguments, output: Format) -> 
 pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result<Given, Failure> {
     let Submitted { decision, operation } = match is_dry {
         true => Submitted {
-            decision: weigh(&picture(client).await?, order)?,
+            decision: weigh(&surveyed_picture(client).await?, order)?,
             operation: None,
         },
         false => submit(&ClientChannel(client), order).await?,
@@ -120,7 +121,7 @@ impl Channel for ClientChannel<'_> {
     type Error = Failure;
 
     async fn picture(&self) -> Result<Picture, Failure> {
-        picture(self.0).await
+        surveyed_picture(self.0).await
     }
 
     async fn send(&self, command: &Command) -> Result<Option<Answer>, Failure> {

@@ -1,16 +1,17 @@
 //! `flotilla node stats`, `node options` and `node log-level`: what every node says of itself, side by side.
 
-use super::connect::ConnectArguments;
-use super::inquire;
+use super::connect::{ConnectArguments, with_client};
 use super::meta::{age, now};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
+use super::{inquire, survey};
 use crate::admin::inquiry::{Question, Told};
-use crate::admin::problems::behind;
 use crate::admin::stats::Stats;
+use crate::admin::warnings::behind;
 use crate::exit::{Code, Failure};
 use crate::options::Setting;
 use clap::Subcommand;
+use flotilla_client::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -47,7 +48,7 @@ pub(super) enum StatsCommand {
 pub(super) fn run(command: &StatsCommand, output: Format) -> Result<(), Failure> {
     match command {
         StatsCommand::Stats { watch, connection } => watch.run(output, || {
-            let told = inquire::all(connection, &Question::Stats)?;
+            let told = with_client(connection, async |client| judged_stats(&client).await)?;
             output::print(&render_stats(&told, now(), output));
             inquire::complete(&told)
         }),
@@ -65,6 +66,18 @@ pub(super) fn run(command: &StatsCommand, output: Format) -> Result<(), Failure>
             connection,
         } => log_level(connection, filter.as_ref(), *node, output),
     }
+}
+
+/// Returns the figures of all nodes, with one verdict for all of them in place of each node's own latest one.
+async fn judged_stats(client: &Client) -> Result<Told<Stats>, Failure> {
+    let (told, verdict) = tokio::join!(
+        inquire::through::<Stats>(client, &Question::Stats),
+        survey::verdict(client)
+    );
+    let (told, verdict) = (told?.into_iter(), verdict?);
+    Ok(told
+        .map(|(node, stats)| (node, stats.map(|stats| stats.judged(node, &verdict))))
+        .collect())
 }
 
 fn log_level(
@@ -115,8 +128,8 @@ fn render_stats(told: &Told<Stats>, now: u64, output: Format) -> String {
         return json_list("NodeStatsList", told.iter().map(item).collect());
     }
     let figures = [
-        "NODE", "UP", "REQ/S", "READ", "WRITE", "FSYNC", "CPU", "MEMORY", "DISK", "LOG", "BEHIND", "CERT",
-        "CLOCK",
+        "NODE", "UP", "REQ/S", "READ", "WRITE", "FSYNC", "CPU", "MEMORY", "DISK", "ROOM", "LOG", "BEHIND",
+        "CERT", "CLOCK",
     ];
     let mut columns = figures.map(|name| (name, Align::Right)).to_vec();
     columns.extend([("MAY STOP", Align::Left), ("REMARKS", Align::Left)]);
@@ -137,7 +150,7 @@ fn render_stats(told: &Told<Stats>, now: u64, output: Format) -> String {
     table(&columns, told.iter().map(row).collect())
 }
 
-fn cells(stats: &Stats, behind: u64, now: u64) -> [String; 15] {
+fn cells(stats: &Stats, behind: u64, now: u64) -> [String; 16] {
     let p99 =
         |seconds: Option<f64>| seconds.map_or("-".to_owned(), |seconds| format!("{:.1}ms", seconds * 1000.0));
     let share = |used: u64, all: u64| match all {
@@ -169,19 +182,22 @@ fn cells(stats: &Stats, behind: u64, now: u64) -> [String; 15] {
             stats.disk_bytes.saturating_sub(stats.disk_free_bytes),
             stats.disk_bytes,
         ),
+        stats.room_bytes.map_or("-".to_owned(), room),
         share(stats.log_used_bytes, stats.log_bytes),
         behind.to_string(),
         age(now, stats.certificate_ends.min(stats.ca_ends)),
         format!("{:+.3}s", stats.clock_ahead_seconds),
-        if stats.ranges_needing_it == 0 && stats.failed_checks.is_empty() {
-            "yes"
-        } else {
-            "no"
-        }
-        .to_owned(),
+        if stats.may_stop { "yes" } else { "no" }.to_owned(),
         remarks.collect::<Vec<_>>().join(", "),
         format!("{} {}", stats.version, stats.commit),
     ]
+}
+
+fn room(bytes: u64) -> String {
+    match bytes >> 30 {
+        ..10 => format!("{}MiB", bytes >> 20),
+        gibibytes => format!("{gibibytes}GiB"),
+    }
 }
 
 /// Nodes that agree on an option share a row, so that those that do not stand out.
@@ -226,6 +242,7 @@ fn nodes_stand_side_by_side_also_those_that_are_silent() {
         memory_limit_bytes: 1 << 30,
         disk_free_bytes: 25,
         disk_bytes: 100,
+        room_bytes: Some(12 << 20),
         refused: [("unknown".to_owned(), 3)].into(),
         behind: [(2, 70)].into(),
         ranges_needing_it: 17,

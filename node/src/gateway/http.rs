@@ -69,7 +69,14 @@ async fn livez(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Respons
 }
 
 async fn readyz(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    update_verdict(&pages).await;
     health(pages, Kind::Ready, query).await
+}
+
+async fn update_verdict(pages: &Pages) {
+    if let Some(overview) = &pages.page.overview {
+        overview.monitor.recent().await;
+    }
 }
 
 async fn health(pages: Pages, kind: Kind, query: Option<String>) -> Response {
@@ -104,6 +111,7 @@ fn show(report: Report, verbose: bool) -> Response {
 }
 
 async fn metrics(State(pages): State<Pages>) -> Response {
+    update_verdict(&pages).await;
     let rendered = tokio::task::spawn_blocking(move || {
         (pages.refresh)();
         for kind in [Kind::Live, Kind::Ready] {

@@ -2,11 +2,10 @@
 
 use super::{FloatGauge, Gauge, Maker};
 use crate::cluster::fitness::Fault;
+use crate::health::TROUBLES;
 use crate::meta::NodeState;
 use prometheus::{GaugeVec, IntGaugeVec, Opts};
 
-/// Label values of what may be wrong with a range, in the order of `admin::troubles::Troubles`.
-pub(crate) const TROUBLES: [&str; 4] = ["no_leader", "no_majority", "short", "at_risk"];
 const OPERATIONS: [&str; 6] = [
     "add-replica",
     "split-range",
@@ -28,6 +27,9 @@ const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
 /// The whole cluster. Every node tells what it sees, so that it is told when no leader is left.
 #[derive(Debug)]
 pub(crate) struct Cluster {
+    pub(crate) healthy: Gauge,
+    pub(crate) zones_tolerated: Gauge,
+    pub(crate) zones_needed: Gauge,
     pub(crate) ranges: Gauge,
     pub(crate) unhealthy: [Gauge; TROUBLES.len()],
     pub(crate) nodes_live: Gauge,
@@ -42,6 +44,7 @@ pub(crate) struct Cluster {
 #[derive(Debug)]
 pub(crate) struct Own {
     pub(crate) needing: Gauge,
+    pub(crate) safe_to_stop: Gauge,
     pub(crate) state: [(NodeState, Gauge); STATES.len()],
     pub(crate) unfit: [(Fault, Gauge); FAULTS.len()],
     pub(crate) led_bytes: Gauge,
@@ -67,8 +70,8 @@ impl Maker<'_> {
     pub(super) fn cluster(&self) -> Cluster {
         let unhealthy = self.gauges(
             "flotilla_ranges_unhealthy",
-            "Ranges of the cluster, as this node sees them, without a leader, without a majority, short of replicas, or with a majority \
-             that one more loss ends. One may be several of these. Take the maximum over nodes.",
+            "Number of ranges by condition, as this node sees them: no_leader, no_majority, short (of replicas), at_risk (one more loss \
+             stops it), lagging (a voter is behind), frozen, wrong_clock or unknown. A range may have several.",
             &["state"],
         );
         let nodes = self.gauges(
@@ -81,7 +84,18 @@ impl Maker<'_> {
             "Operations under way in the cluster, as the meta group told last.",
             &["kind"],
         );
+        let zones = self.gauges(
+            "flotilla_zones",
+            "Number of zones, by whether every range would still serve without the zone (tolerated) or not (needed).",
+            &["state"],
+        );
         Cluster {
+            healthy: self.gauge(
+                "flotilla_cluster_healthy",
+                "1 if `flotilla status` would report no problem when it asks this node.",
+            ),
+            zones_tolerated: zones.with_label_values(&["tolerated"]),
+            zones_needed: zones.with_label_values(&["needed"]),
             ranges: self.gauge(
                 "flotilla_ranges",
                 "Ranges of the cluster, as far as this node knows.",
@@ -125,6 +139,10 @@ impl Maker<'_> {
             needing: self.gauge(
                 "flotilla_ranges_needing_node",
                 "Ranges, the meta group among them, that would lose their majority if this node stopped now.",
+            ),
+            safe_to_stop: self.gauge(
+                "flotilla_node_safe_to_stop",
+                "1 if every range serves, and would still serve if this node stopped now.",
             ),
             state: STATES.map(|it| (it, state.with_label_values(&[&it.to_string()]))),
             unfit: FAULTS.map(|(fault, reason)| (fault, unfit.with_label_values(&[reason]))),

@@ -3,8 +3,9 @@
 use super::{Raft, raise};
 use crate::view::View;
 use multiraft::host::Observer;
-use multiraft::{Counters, Refusals, Turn};
+use multiraft::{Counters, GroupId, LeadershipChange, Refusals, Term, Turn};
 use prometheus::Histogram;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -19,6 +20,8 @@ pub(crate) struct Turns {
 #[derive(Default)]
 struct Totals {
     elected: AtomicU64,
+    handovers: AtomicU64,
+    followed: Mutex<Followed>,
     resting: AtomicU64,
     proposed: AtomicU64,
     refusals: Mutex<Refusals>,
@@ -27,6 +30,47 @@ struct Totals {
     snapshots_failed: AtomicU64,
     snapshots_installed: AtomicU64,
     lapses: AtomicU64,
+}
+
+/// The term in which each group last followed a leader without timing out.
+///
+/// A follower that times out gives up its leader within the same term, because it asks for pre-votes first. In a handover it goes straight to
+/// the next term. That difference tells the two kinds of election apart.
+#[derive(Default)]
+struct Followed(BTreeMap<GroupId, Term>);
+
+impl Followed {
+    /// Returns `true` if `change` completes a handover to this node.
+    fn is_handover(&mut self, group: GroupId, change: LeadershipChange) -> bool {
+        if change.is_self {
+            return self
+                .0
+                .remove(&group)
+                .is_some_and(|term| term.0 + 1 == change.term.0);
+        }
+        if change.leader.is_some() {
+            self.0.insert(group, change.term);
+        } else if self.0.get(&group) == Some(&change.term) {
+            self.0.remove(&group);
+        }
+        false
+    }
+}
+
+impl Totals {
+    fn count_handovers(&self, turn: &Turn) {
+        if turn.leadership.is_empty() && turn.gone.is_empty() {
+            return;
+        }
+        let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        for (group, change) in &turn.leadership {
+            let is_handover = followed.is_handover(*group, *change);
+            self.handovers.fetch_add(is_handover.into(), Ordering::Relaxed);
+        }
+        for group in &turn.gone {
+            followed.0.remove(group);
+        }
+    }
 }
 
 impl Turns {
@@ -49,6 +93,7 @@ impl Turns {
         };
         raft.groups_resting.set(sum(|totals| &totals.resting) as i64);
         raise(&raft.elections_won, sum(|totals| &totals.elected));
+        raise(&raft.handovers, sum(|totals| &totals.handovers));
         raise(&raft.proposals, sum(|totals| &totals.proposed));
         raise(&raft.snapshots_wanted, sum(|totals| &totals.snapshots_wanted));
         raise(&raft.snapshots_sent, sum(|totals| &totals.snapshots_sent));
@@ -107,6 +152,7 @@ impl Observer for Turns {
             total.store(count, Ordering::Relaxed);
         }
         *totals.refusals.lock().unwrap_or_else(PoisonError::into_inner) = counters.refusals;
+        totals.count_handovers(turn);
         warn(turn);
         self.view.note_leaders(turn);
     }
@@ -123,5 +169,32 @@ fn warn(turn: &Turn) {
     for (group, node, lapse) in &turn.lapses {
         let node = node.map_or(0, |node| node.0);
         tracing::error!(%group, node, "{lapse}: some disk of this range's nodes went back to an older state");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use multiraft::ReplicaId;
+
+    /// Replays changes, each a term and a leader, on replica 1. Returns the number of handovers.
+    fn handovers(changes: &[(u64, Option<u64>)]) -> usize {
+        let mut followed = Followed::default();
+        let changes = changes.iter().map(|(term, leader)| LeadershipChange {
+            term: Term(*term),
+            leader: leader.map(ReplicaId),
+            is_self: *leader == Some(1),
+        });
+        changes
+            .filter(|change| followed.is_handover(GroupId(2), *change))
+            .count()
+    }
+
+    #[test]
+    fn an_election_after_a_timeout_is_no_handover() {
+        assert_eq!(handovers(&[(3, Some(2)), (4, None), (4, Some(1))]), 1);
+        assert_eq!(handovers(&[(3, Some(2)), (3, None), (4, None), (4, Some(1))]), 0);
+        assert_eq!(handovers(&[(3, Some(2)), (4, None), (5, None), (5, Some(1))]), 0);
+        assert_eq!(handovers(&[(1, None), (1, Some(1))]), 0);
     }
 }

@@ -1,6 +1,7 @@
 //! One node: everything built in order, and stopped in reverse order.
 
 use crate::admin::Overview;
+use crate::admin::monitor::Monitor;
 use crate::admin::refresh;
 use crate::apply::{Audits, Expiries, Loads, Machine, Watch};
 use crate::balance::gather::Gatherer;
@@ -85,8 +86,6 @@ const DRAIN: Duration = Duration::from_secs(3);
 const STUCK: Duration = Duration::from_secs(1);
 /// How often a wait looks again.
 const LOOK: Duration = Duration::from_millis(5);
-/// Share of groups that must know a leader for the node to be ready, in percent.
-const READY_PERCENT: usize = 95;
 /// The host's clock goes on while the machine sleeps: leases rest on that.
 const COUNTS_SUSPENSION: bool = cfg!(target_os = "linux");
 /// So much later than others a node campaigns for a group that another one should lead, until so long after its start.
@@ -495,16 +494,16 @@ impl Core {
     fn open_gateways(self, plan: Plan, metrics: &Arc<Metrics>) -> Result<Node, Failure> {
         let options = &plan.options;
         let gateways = Runtime::start(&format!("gateway-{}", options.node_id.0))?;
-        let health = Arc::new(Health::new(
-            metrics.clone(),
-            checks(&self.view, self.host.intake(), &self.transport)
-                .into_iter()
-                .chain([data_check(options)])
-                .collect(),
-        ));
+        let (health, monitor) = self.health(options, metrics);
         let cluster = plan.credentials.cluster.to_string();
         let (auto_split, journal_writer) = self.auto_split(options, metrics);
-        let overview = self.overview(options, cluster, &health, gateways.handle(), &auto_split);
+        let overview = self.overview(
+            options,
+            cluster,
+            (&health, monitor),
+            gateways.handle(),
+            &auto_split,
+        );
         let (clocks, gatherer) = (overview.clocks.clone(), overview.gatherer.clone());
         let (door, overview) = (self.requests.door(Api::Native), Arc::new(overview));
         self.clients.set(Native::new(
@@ -529,6 +528,7 @@ impl Core {
             tokio::select! {
                 () = meta_sync.run() => {}
                 () = heartbeater.run() => {}
+                () = overview.clone().monitor_health() => {}
                 () = overview.keep_past() => {}
                 () = upkeep::sample(&loads) => {}
                 () = clocks.run(&service) => {}
@@ -587,6 +587,16 @@ impl Core {
         });
     }
 
+    /// Creates the checks of `/livez` and `/readyz`, and the monitor whose verdict they read.
+    fn health(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> (Arc<Health>, Arc<Monitor>) {
+        let monitor = Arc::new(Monitor::default());
+        let mut checks = checks(self.host.intake(), &self.transport);
+        checks.extend(monitor.checks().into_iter().chain([data_check(options)]));
+        let drained = monitor.clone();
+        let health = Health::new(metrics.clone(), checks).noting_drain(move || drained.is_drained());
+        (Arc::new(health), monitor)
+    }
+
     fn confirm_births(&self, runtime: &Handle) {
         if let Some(born) = &self.bootstrap.born {
             let born = born.iter().map(|group| self.host.raft(*group));
@@ -598,7 +608,7 @@ impl Core {
         &self,
         options: &NodeOptions,
         cluster: String,
-        health: &Arc<Health>,
+        (health, monitor): (&Arc<Health>, Arc<Monitor>),
         runtime: &Handle,
         auto_split: &Arc<AutoSplit>,
     ) -> Overview {
@@ -621,6 +631,7 @@ impl Core {
             view: self.view.clone(),
             transport: Arc::downgrade(&self.transport),
             health: health.clone(),
+            monitor,
             store: Arc::downgrade(&self.store),
             metrics: auto_split.metrics.clone(),
             slow: self.slow.clone(),
@@ -1027,14 +1038,8 @@ fn caller(transport: &Arc<Transport>) -> Call {
     })
 }
 
-fn checks(view: &View, intake: &Intake, transport: &Arc<Transport>) -> Vec<Check> {
-    let (view, intake) = (view.clone(), intake.clone());
-    let transport = Arc::downgrade(transport);
-    let leaders = move || match view.known_leaders() {
-        _ if view.routes().descriptors().next().is_none() => Err("no range is known yet".to_owned()),
-        (known, groups) if known * 100 >= groups * READY_PERCENT => Ok(()),
-        (known, groups) => Err(format!("{} of {groups} groups have no leader", groups - known)),
-    };
+fn checks(intake: &Intake, transport: &Arc<Transport>) -> Vec<Check> {
+    let (intake, transport) = (intake.clone(), Arc::downgrade(transport));
     vec![
         Check {
             kind: Kind::Live,
@@ -1045,11 +1050,6 @@ fn checks(view: &View, intake: &Intake, transport: &Arc<Transport>) -> Vec<Check
             kind: Kind::Live,
             name: "network",
             ask: Box::new(move || ports::working(&transport)),
-        },
-        Check {
-            kind: Kind::Ready,
-            name: "leaders",
-            ask: Box::new(leaders),
         },
     ]
 }

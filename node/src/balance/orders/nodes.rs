@@ -4,14 +4,14 @@ use super::{
     BY_HAND, Decision, Wish, after, aside, check_room, check_view, conflict, counted, is_full, is_majority,
     is_up, known, named, obstacle, spoken,
 };
-use crate::balance::forecast;
 use crate::balance::picture::{Picture, Range};
+use crate::balance::{forecast, redundancy};
 use crate::exit::{Code, Failure};
 use crate::meta::condition::before_and_after;
 use crate::meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
 use crate::meta::{Command, NodeState};
 use multiraft::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, Failure> {
@@ -204,23 +204,15 @@ fn is_leaving(id: u64) -> Failure {
 
 /// Refuses to go on if ranges could decide nothing once this node stops. Draining nodes may stop at any time, too.
 fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failure> {
-    let stays = |home: &u64| *home != id && absence(picture, *home).is_none();
+    let verdict = redundancy::verdict(picture);
     // Its only voter can be moved as long as it is there.
     let can_go = |range: &Range| wish != Wish::Drain && range.voters().eq([id]) && is_up(picture, id);
-    let stuck = picture.ranges.iter().filter(|(_, range)| {
-        let staying = range
-            .voters()
-            .filter(|home| stays(home) && !range.barred.contains(home))
-            .count();
-        range.homes.contains(&id) && !is_majority(staying, range.voters().count()) && !can_go(range)
-    });
-    let ranges: Vec<u64> = stuck.clone().map(|(range, _)| *range).collect();
+    let mut ranges = verdict.ranges_needing(id);
+    ranges.retain(|range| !picture.ranges.get(range).is_some_and(can_go));
     if ranges.is_empty() {
         return Ok(());
     }
-    let others = stuck.flat_map(|(_, range)| range.homes.iter().filter(|home| **home != id));
-    let others: BTreeSet<u64> = others.copied().collect();
-    let absent: Vec<String> = others.iter().filter_map(|home| absence(picture, *home)).collect();
+    let absent = verdict.unreliable_nodes(id);
     let why = format!(
         "{} would have no majority without node {id}",
         named("range", &ranges)
@@ -230,7 +222,7 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
             "they have too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla balance rules --replicas`"
         }
         false => {
-            "start those nodes again, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
+            "start those nodes again, let them catch up, repair their links, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
         }
     };
     Err(conflict(why + &aside(&absent)).hint(hint))

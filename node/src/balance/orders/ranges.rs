@@ -71,11 +71,15 @@ impl At<'_> {
         };
         let up = others.iter().copied();
         let up = up.filter(|home| answers(self.picture, self.range, *home));
-        let (draining, up): (Vec<u64>, Vec<u64>) = up.partition(is_draining);
+        let verdict = crate::balance::redundancy::verdict(self.picture);
+        let is_behind = |home: &u64| verdict.range(id).is_some_and(|range| range.is_behind(*home));
+        let (behind, up): (Vec<u64>, Vec<u64>) = up.partition(is_behind);
+        let (draining, up): (Vec<u64>, Vec<u64>) = up.into_iter().partition(is_draining);
         if !is_majority(up.len(), others.len()) || self.range.voters().eq([from]) {
             let why = format!("range {id} would have no majority without its replica on node {from}");
             let mut absent = self.down();
             absent.extend(draining.iter().map(|home| format!("node {home} is draining")));
+            absent.extend(behind.iter().map(|home| format!("node {home} has not caught up")));
             return Err(conflict(why + &aside(&absent)).hint(format!(
                 "`flotilla range move-replica {id} --from {from}` moves it instead"
             )));

@@ -551,7 +551,7 @@ fn learners_make_no_majority_for_a_drain() {
     picture.ranges.get_mut(&2).unwrap().learners = vec![2, 3];
     assert!(why(wish(&picture, 1, Wish::Drain)).starts_with("range 2 would have no majority"));
     assert!(why(change(&picture, Change::Remove { from: 1 })).contains("no majority"));
-    let text = crate::balance::redundancy::Redundancy::of(&picture).text();
+    let text = crate::balance::redundancy::verdict(&picture).replicas_text();
     assert_eq!(
         text,
         "3 ranges with 3 of 3 replicas, 1 with 1; node 1 must not stop"

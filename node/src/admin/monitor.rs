@@ -1,0 +1,150 @@
+//! Keeps a recent verdict on the cluster's health for `/readyz`, the metrics and the page, which must answer without delay.
+
+use super::Overview;
+use crate::health::readiness::{Readiness, Stage};
+use crate::health::{Check, Facts, Kind, NodeReport, Service, Verdict, judge};
+use crate::meta::NodeState;
+use multiraft::GroupId;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, watch};
+
+/// The time between two surveys of a ready node that nobody asks.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A verdict or a report of this age is still recent.
+const RECENT: Duration = Duration::from_secs(1);
+/// The first pause between two surveys of a node that is not ready. It grows with the uptime, up to `RECENT`.
+const STARTING_PAUSE: Duration = Duration::from_millis(50);
+/// The time for which an HTTP request waits for a recent verdict before it uses the previous one.
+const WAIT: Duration = Duration::from_millis(400);
+/// The duration of [`Stage::Connecting`].
+const CONNECTING: Duration = Duration::from_secs(10);
+
+/// The latest verdict and the latest report of this node.
+pub(crate) struct Monitor {
+    latest: watch::Sender<Latest>,
+    report: Mutex<Option<(Instant, Arc<NodeReport>)>>,
+    wanted: Notify,
+}
+
+struct Latest {
+    /// The start and the end of the survey. `None` before the first one.
+    surveyed: Option<(Instant, Instant)>,
+    verdict: Arc<Verdict>,
+    readiness: Readiness,
+    has_been_ready: bool,
+}
+
+impl Default for Monitor {
+    fn default() -> Monitor {
+        let verdict = judge(Facts::default());
+        Monitor {
+            latest: watch::Sender::new(Latest {
+                surveyed: None,
+                readiness: Readiness::of(&verdict, Stage::Connecting),
+                verdict: Arc::new(verdict),
+                has_been_ready: false,
+            }),
+            report: Mutex::default(),
+            wanted: Notify::new(),
+        }
+    }
+}
+
+impl Monitor {
+    /// Returns the latest verdict.
+    pub(super) fn verdict(&self) -> Arc<Verdict> {
+        self.latest.borrow().verdict.clone()
+    }
+
+    /// Returns this node's latest report, and the time at which it was begun.
+    pub(super) fn report(&self) -> MutexGuard<'_, Option<(Instant, Arc<NodeReport>)>> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the verdict of a survey that began at `begun`, unless a later survey has finished first.
+    pub(super) fn publish(&self, begun: Instant, verdict: &Arc<Verdict>, uptime: Duration) {
+        let stage = match self.latest.borrow().has_been_ready {
+            true => Stage::Running,
+            false if uptime < CONNECTING => Stage::Connecting,
+            false => Stage::Starting,
+        };
+        let readiness = Readiness::of(verdict, stage);
+        self.latest.send_modify(|latest| {
+            if latest.surveyed.is_none_or(|(other, _)| other < begun) {
+                latest.has_been_ready |= readiness.is_ready();
+                latest.surveyed = Some((begun, Instant::now()));
+                (latest.verdict, latest.readiness) = (verdict.clone(), readiness);
+            }
+        });
+    }
+
+    /// Returns a verdict that is about a second old at most. If a survey takes long because a node hangs, it returns the previous one.
+    pub(crate) async fn recent(&self) -> Arc<Verdict> {
+        let is_recent = |latest: &Latest| latest.surveyed.is_some_and(|(_, ended)| ended.elapsed() < RECENT);
+        if !is_recent(&self.latest.borrow()) {
+            self.wanted.notify_one();
+            let _ = tokio::time::timeout(WAIT, self.latest.subscribe().wait_for(is_recent)).await;
+        }
+        self.verdict()
+    }
+
+    /// Returns `true` if the latest verdict has this node as drained.
+    pub(crate) fn is_drained(&self) -> bool {
+        let verdict = self.verdict();
+        let own = verdict.facts.nodes.get(&verdict.facts.observer);
+        own.is_some_and(|node| node.state == NodeState::Draining)
+    }
+
+    /// Returns the checks of `/readyz` that follow from the verdict.
+    pub(crate) fn checks(self: &Arc<Self>) -> [Check; 3] {
+        let check = |name, result: fn(&Readiness) -> &Result<(), String>| {
+            let monitor = self.clone();
+            Check {
+                kind: Kind::Ready,
+                name,
+                ask: Box::new(move || result(&monitor.latest.borrow().readiness).clone()),
+            }
+        };
+        [
+            check("member", |readiness| &readiness.member),
+            check("leaders", |readiness| &readiness.leaders),
+            check("caught_up", |readiness| &readiness.caught_up),
+        ]
+    }
+}
+
+impl Overview {
+    /// Surveys the cluster periodically, and when a recent verdict is wanted. Runs until it is dropped.
+    pub(crate) async fn monitor_health(self: Arc<Self>) {
+        let is_ready = || self.monitor.latest.borrow().readiness.is_ready();
+        loop {
+            let verdict = match is_ready() {
+                true => self.survey(RECENT, true).await,
+                // A start expects problems, and must not wait to confirm them or for the meta group.
+                false => self.survey(STARTING_PAUSE, false).await,
+            };
+            self.forget_lost_leaders(&verdict);
+            let pause = match is_ready() {
+                true if verdict.is_healthy() => INTERVAL,
+                true => RECENT,
+                false => (self.started.elapsed() / 10).clamp(STARTING_PAUSE, RECENT),
+            };
+            let _ = tokio::time::timeout(pause, self.monitor.wanted.notified()).await;
+        }
+    }
+
+    /// A leader that has lost its majority tells no other node. Its name is removed from the route table, and `ranges/upkeep.rs` then looks
+    /// for the new leader.
+    fn forget_lost_leaders(&self, verdict: &Verdict) {
+        let routes = self.view.routes();
+        let lost = verdict
+            .ranges
+            .iter()
+            .filter(|range| range.service == Service::NoMajority);
+        let elsewhere = lost.filter(|range| !range.states.contains_key(&self.node.0));
+        for id in elsewhere.flat_map(|range| &range.ids) {
+            routes.learn_leader(GroupId(*id), None);
+        }
+    }
+}

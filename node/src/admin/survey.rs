@@ -1,0 +1,285 @@
+//! Collects the facts for a verdict on the cluster's health: asks every node for its report, and adds the members and ranges that this node
+//! knows. It works without the meta group.
+
+use super::Overview;
+use super::inquiry::{Question, Silence};
+use super::stats::Stats;
+use crate::cluster::clocks::wall_clock;
+use crate::cluster::{ANSWER_TIMEOUT, gossip, usage};
+use crate::descriptor::RangeDescriptor;
+use crate::health::legacy::{self, LegacyRange};
+use crate::health::{Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
+use crate::meta::{Fleet, NodeRecord, NodeState, Settings};
+use multiraft::{GroupId, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// A node takes up to a second for its report, because it waits for calls to its peers and for its followers.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1600);
+/// The pause before a survey is repeated to confirm a new problem, and the time after which no repetition starts.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(150);
+const CONFIRM_WITHIN: Duration = Duration::from_millis(1200);
+/// The time for which a survey waits for the maintenance windows, which only add to its notes.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_millis(300);
+/// For this many milliseconds after its join, a node may still lack links.
+const JOINING_MS: u64 = 15_000;
+
+/// The members and the placement rules, as far as the meta group has provided them.
+type Membership = Option<(Fleet, Settings)>;
+
+impl Overview {
+    /// Surveys the cluster, and accepts reports that are up to `max_age` old. With an age of zero, the meta group is asked too.
+    ///
+    /// The nodes do not answer at the same instant, so a range that is being split or handed over may have no leader in any report. A problem
+    /// that the previous verdict did not have is therefore only believed if it persists for about a second.
+    pub(super) async fn survey(self: &Arc<Self>, max_age: Duration, confirm: bool) -> Arc<Verdict> {
+        let (begun, previous) = (Instant::now(), self.monitor.verdict());
+        let listed: BTreeSet<u64> = self.listed_ranges().into_keys().collect();
+        let mut verdict = judged(self.collect(max_age, &listed).await).await;
+        while confirm
+            && !verdict.is_healthy()
+            && verdict.problems != previous.problems
+            && begun.elapsed() < CONFIRM_WITHIN
+        {
+            tokio::time::sleep(CONFIRM_PAUSE).await; // pace: an election or a handover takes less
+            let mut facts = self.collect(Duration::ZERO, &listed).await;
+            keep_leaders(&mut facts, &verdict);
+            verdict = judged(facts).await;
+        }
+        let verdict = Arc::new(verdict);
+        self.monitor.publish(begun, &verdict, self.started.elapsed());
+        verdict
+    }
+
+    /// Of the ranges without a leader, only those in `listed` are included. The others were split off during the survey.
+    async fn collect(self: &Arc<Self>, max_age: Duration, listed: &BTreeSet<u64>) -> Facts {
+        let (mut responses, confirmed) = tokio::join!(self.responses(max_age), self.membership(max_age));
+        let is_confirmed = confirmed.is_some();
+        let (fleet, settings) = confirmed.unwrap_or_else(|| {
+            let settings = self.placement.borrow().as_ref().map(|it| it.settings.clone());
+            (self.fleet.borrow().clone(), settings.unwrap_or_default())
+        });
+        let maintenance = self.maintenance(&fleet, is_confirmed).await;
+        let mut nodes = BTreeMap::new();
+        for record in fleet.news.iter().flat_map(|news| &news.nodes) {
+            let id = record.member.node.0;
+            let response = responses.remove(&id).unwrap_or(Response::Unreachable);
+            let mut node = self.node_facts(record, &settings, response);
+            if let Some(seconds) = maintenance.get(&id) {
+                (node.maintenance_seconds, node.replaced_in_seconds) = (Some(*seconds), None);
+            }
+            nodes.insert(id, node);
+        }
+        // Until the meta group has been heard, only the addresses of the nodes are known.
+        for (id, response) in responses {
+            let node = NodeFacts {
+                response,
+                ..NodeFacts::default()
+            };
+            nodes.insert(id, node);
+        }
+        let ranges = self.listed_ranges().into_iter();
+        Facts {
+            observer: self.node.0,
+            nodes,
+            ranges: RangeHomes::group(ranges.filter(|(id, _)| listed.contains(id) || listed.is_empty())),
+            replicas: settings.replicas,
+            is_paused: settings.is_paused,
+            is_confirmed,
+        }
+    }
+
+    fn node_facts(&self, record: &NodeRecord, settings: &Settings, response: Response) -> NodeFacts {
+        let heard = self
+            .gatherer
+            .heartbeats
+            .borrow()
+            .get(&record.member.node)
+            .map(|it| it.asked);
+        let silent = heard.unwrap_or(self.started).elapsed();
+        let is_down = !matches!(response, Response::Report(_));
+        NodeFacts {
+            state: record.state,
+            zone: zone_of(&record.member.labels, settings),
+            http: record.member.addresses.http.clone(),
+            is_new: record.state == NodeState::Joined && wall_clock().abs_diff(record.since) < JOINING_MS,
+            replaced_in_seconds: is_down.then(|| self.gatherer.dead_after.saturating_sub(silent).as_secs()),
+            maintenance_seconds: None,
+            response,
+        }
+    }
+
+    /// Returns the seconds that are left of each announced maintenance. Only a drained node can have one.
+    async fn maintenance(&self, fleet: &Fleet, may_ask: bool) -> BTreeMap<u64, u64> {
+        let mut records = fleet.news.iter().flat_map(|news| &news.nodes);
+        if !records.any(|record| record.state == NodeState::Draining) {
+            return BTreeMap::new();
+        }
+        if may_ask
+            && let Ok(Ok(ends)) = tokio::time::timeout(MAINTENANCE_TIMEOUT, self.meta.maintenance()).await
+        {
+            let left = |(id, end): (u64, u64)| (id, end.saturating_sub(wall_clock()) / 1000);
+            return ends.into_iter().map(left).collect();
+        }
+        let previous = self.monitor.verdict();
+        let members = previous.facts.members();
+        members
+            .filter_map(|(id, node)| Some((id, node.maintenance_seconds?)))
+            .collect()
+    }
+
+    /// Returns the nodes of each range in the route table, and of the meta group.
+    fn listed_ranges(&self) -> BTreeMap<u64, BTreeSet<u64>> {
+        let routes = self.view.routes();
+        let homes = |range: &RangeDescriptor| range.replicas.values().map(|node| node.0).collect();
+        let meta: BTreeSet<u64> = routes.nodes(GroupId::META).iter().map(|node| node.0).collect();
+        let meta = (!meta.is_empty()).then_some((GroupId::META.0, meta));
+        routes
+            .descriptors()
+            .map(|range| (range.group.0, homes(range)))
+            .chain(meta)
+            .collect()
+    }
+
+    /// Reads the members and the rules from the meta group, so that an order that was just given is not missed. A survey that accepts older
+    /// reports uses the copy that this node refreshes every second.
+    async fn membership(&self, max_age: Duration) -> Membership {
+        if !max_age.is_zero() {
+            let settings = self.placement.borrow().as_ref()?.settings.clone();
+            return Some((self.fleet.borrow().clone(), settings));
+        }
+        let read = async {
+            let (fleet, placement) = tokio::join!(self.meta.fleet(0), self.meta.placement());
+            let fleet = fleet.ok().filter(|fleet| fleet.news.is_some())?;
+            // After a merge, the route table may still list the range that was absorbed.
+            let is_outdated = fleet.ranges != self.view.routes().descriptors().count() as u64;
+            self.meta
+                .read_map(|| is_outdated, |ranges| self.view.learn(ranges))
+                .await
+                .ok()?;
+            // A leader of an older version refuses the query, and places replicas by the default rules.
+            let known = || self.placement.borrow().as_ref().map(|it| it.settings.clone());
+            Some((fleet, placement.ok().map(|it| it.settings).or_else(known)?))
+        };
+        tokio::time::timeout(REPORT_TIMEOUT, read).await.ok()?
+    }
+
+    async fn responses(self: &Arc<Self>, max_age: Duration) -> BTreeMap<u64, Response> {
+        let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
+        let answers = self
+            .ask_within::<NodeReport>(&Question::Report { max_age_ms }, REPORT_TIMEOUT)
+            .await;
+        let older = answers
+            .iter()
+            .filter(|(_, answer)| **answer == Err(Silence::NotUnderstood));
+        let mut older = self.legacy_reports(older.map(|(id, _)| *id).collect()).await;
+        let response = |(id, answer): (u64, Result<NodeReport, Silence>)| match answer
+            .or_else(|why| older.remove(&id).ok_or(why))
+        {
+            Ok(report) => (id, Response::Report(report)),
+            Err(Silence::Unreachable) => (id, Response::Unreachable),
+            Err(Silence::NoAnswer | Silence::NotUnderstood) => (id, Response::NoAnswer),
+        };
+        answers.into_iter().map(response).collect()
+    }
+
+    /// Builds the reports of nodes that run an older version from the questions that they do answer.
+    async fn legacy_reports(self: &Arc<Self>, nodes: Vec<u64>) -> BTreeMap<u64, NodeReport> {
+        let Some(transport) = self.transport.upgrade().filter(|_| !nodes.is_empty()) else {
+            return BTreeMap::new();
+        };
+        let asked = nodes.into_iter().map(|id| {
+            let transport = transport.clone();
+            async move {
+                let links = gossip::ask(&transport, NodeId(id), u64::MAX);
+                let (links, usage) = tokio::join!(links, usage::ask(&transport, NodeId(id)));
+                Some((id, links?, usage))
+            }
+        });
+        let stats = self.ask_within::<Stats>(&Question::Stats, ANSWER_TIMEOUT);
+        let (answers, stats) = tokio::join!(asked.collect::<JoinSet<_>>().join_all(), stats);
+        let stats: BTreeMap<u64, Stats> = stats
+            .into_iter()
+            .filter_map(|(id, it)| Some((id, it.ok()?)))
+            .collect();
+        let (homes, members) = (self.listed_ranges(), self.members());
+        let report = |(id, gossip, usage): (u64, gossip::Gossip, Option<usage::Usage>)| {
+            let usage = usage.unwrap_or_else(|| self.presumed_usage(NodeId(id), &homes));
+            let led = usage.led.into_iter().filter_map(|used| {
+                Some(LegacyRange {
+                    id: used.range,
+                    homes: homes.get(&used.range)?.clone(),
+                    learners: used.learners.into_iter().collect(),
+                    requests: used.requests,
+                })
+            });
+            let linked = members
+                .iter()
+                .filter(|member| gossip.reaches([&member.node].into_iter()));
+            let report = NodeReport {
+                links: linked.map(|member| member.node.0).collect(),
+                barred: usage.barred.into_iter().collect(),
+                ..legacy::report(id, led.collect(), &stats)
+            };
+            (id, report)
+        };
+        answers.into_iter().flatten().map(report).collect()
+    }
+
+    /// Returns the ranges that the route table assigns to a node that is too old to list the ranges that it leads.
+    fn presumed_usage(&self, node: NodeId, homes: &BTreeMap<u64, BTreeSet<u64>>) -> usage::Usage {
+        let led = homes
+            .keys()
+            .filter(|id| self.view.leader(GroupId(**id)) == Some(node));
+        let led = led.map(|id| usage::Used {
+            range: *id,
+            ..usage::Used::default()
+        });
+        usage::Usage {
+            led: led.collect(),
+            ..usage::Usage::default()
+        }
+    }
+}
+
+/// Judges on another thread than the gateways', because thousands of ranges take milliseconds.
+async fn judged(facts: Facts) -> Verdict {
+    // The task is only cancelled when the node stops. The default verdict allows nothing.
+    tokio::task::spawn_blocking(move || judge(facts))
+        .await
+        .unwrap_or_default()
+}
+
+/// Adds the leaders of the previous attempt for ranges that have none in `facts`. While many ranges are handed over, every attempt would
+/// otherwise find some range between two leaders.
+fn keep_leaders(facts: &mut Facts, previous: &Verdict) {
+    let led = facts
+        .nodes
+        .keys()
+        .filter_map(|id| facts.report(*id))
+        .flat_map(|report| &report.led);
+    let led: BTreeSet<u64> = led.flat_map(|led| &led.ranges).map(|(id, _)| *id).collect();
+    let listed: BTreeSet<u64> = facts
+        .ranges
+        .iter()
+        .flat_map(|homes| &homes.ids)
+        .copied()
+        .collect();
+    for (id, node) in &mut facts.nodes {
+        if let (Response::Report(report), Some(before)) = (&mut node.response, previous.facts.report(*id)) {
+            let kept = before.led.iter().map(|before| {
+                let ranges = before
+                    .ranges
+                    .iter()
+                    .filter(|(id, _)| listed.contains(id) && !led.contains(id));
+                LedRanges {
+                    replicas: before.replicas.clone(),
+                    ranges: ranges.copied().collect(),
+                }
+            });
+            report.led.extend(kept.filter(|kept| !kept.ranges.is_empty()));
+        }
+    }
+}

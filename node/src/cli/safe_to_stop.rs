@@ -1,0 +1,111 @@
+//! `flotilla node safe-to-stop`: tells a restart script whether every range would still serve without a node.
+
+use super::connect::{ConnectArguments, with_client};
+use super::output::{self, Format, json_list};
+use super::survey;
+use crate::exit::{Code, Failure};
+use crate::health::Verdict;
+use crate::options::values;
+use clap::Args;
+use flotilla_client::Client;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+/// The pause between two surveys of `--wait`.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long `--wait` keeps trying while no node answers.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Args)]
+pub(super) struct SafeToStopArguments {
+    /// The node's ID; `flotilla node ls` lists them.
+    #[arg(value_name = "ID")]
+    node: u64,
+    /// Wait until the node is safe to stop, or at most for this long (exit code 7).
+    #[arg(long, value_name = "DURATION", require_equals = true, value_parser = values::some_time)]
+    wait: Option<Option<Duration>>,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+pub(super) fn run(arguments: &SafeToStopArguments, output: Format) -> Result<(), Failure> {
+    let node = arguments.node;
+    let verdict = with_client(&arguments.connection, async |client| match arguments.wait {
+        None => check(&client, node).await,
+        Some(limit) => tokio::select! {
+            verdict = wait(&client, node, limit, output) => verdict,
+            _ = tokio::signal::ctrl_c() => {
+                Err(Failure::new(Code::Interrupted, format!("interrupted before node {node} was safe to stop")))
+            }
+        },
+    })?;
+    let reasons = verdict.stop_blockers(node);
+    if output == Format::Json {
+        let item = json!({
+            "node": node,
+            "safe": reasons.is_empty(),
+            "reasons": reasons,
+            "rangesNeedingIt": verdict.ranges_needing(node),
+        });
+        output::print(&json_list("SafeToStopList", vec![item]));
+    } else if reasons.is_empty() {
+        output::print(&format!(
+            "node {node} is safe to stop: every range keeps a majority that has caught up"
+        ));
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let (code, hint) = match arguments.wait {
+        Some(_) => (Code::TimedOut, "`flotilla status` shows what is wrong"),
+        None => (
+            Code::NotHealthy,
+            "`--wait` waits until it is safe, and `flotilla status` shows what is wrong",
+        ),
+    };
+    Err(Failure::new(code, refusal(node, &reasons)).hint(hint))
+}
+
+fn refusal(node: u64, reasons: &[String]) -> String {
+    format!("node {node} is not safe to stop: {}", reasons.join("; "))
+}
+
+/// Surveys the cluster once. Fails if it has no such node.
+async fn check(client: &Client, node: u64) -> Result<Verdict, Failure> {
+    let verdict = survey::verdict(client).await?;
+    match verdict.facts.nodes.contains_key(&node) || !verdict.facts.is_confirmed {
+        true => Ok(verdict),
+        false => Err(Failure::new(Code::NotFound, format!("there is no node {node}"))
+            .hint("`flotilla node ls` lists them")),
+    }
+}
+
+/// Surveys the cluster until the node may stop or `limit` has passed, and returns the last verdict.
+async fn wait(
+    client: &Client,
+    node: u64,
+    limit: Option<Duration>,
+    output: Format,
+) -> Result<Verdict, Failure> {
+    let begun = Instant::now();
+    let (mut answered, mut shown) = (begun, Vec::new());
+    loop {
+        let checked = check(client, node).await;
+        let is_over = limit.is_some_and(|limit| begun.elapsed() >= limit);
+        match checked {
+            Ok(verdict) if is_over || verdict.may_stop(node) => return Ok(verdict),
+            Ok(verdict) => {
+                let reasons = verdict.stop_blockers(node);
+                if reasons != shown && output != Format::Json {
+                    output::remark(&refusal(node, &reasons));
+                }
+                (answered, shown) = (Instant::now(), reasons);
+            }
+            // The connected node may be the one that was just restarted.
+            Err(failure) if failure.code.is_retryable() && !is_over && answered.elapsed() < RETRY_TIMEOUT => {
+            }
+            Err(failure) => return Err(failure),
+        }
+        tokio::time::sleep(PAUSE).await; // pace: between two surveys
+    }
+}

@@ -1,0 +1,217 @@
+//! `flotilla status`: the verdict on the cluster's health, with warnings and a few figures.
+
+use super::connect::{ConnectArguments, failure, with_client};
+use super::order::glance;
+use super::output::{self, Format, json_list};
+use super::watch::WatchArguments;
+use super::{cluster, inquire, meta, survey};
+use crate::admin::inquiry::Question;
+use crate::admin::warnings::warnings;
+use crate::balance::redundancy::outlook;
+use crate::exit::{Code, Failure};
+use crate::health::Verdict;
+use clap::Args;
+use flotilla_client::{Client, ClockRow, ClockVerdict, Status};
+use serde_json::json;
+
+#[derive(Debug, Args)]
+pub(super) struct StatusArguments {
+    #[command(flatten)]
+    watch: WatchArguments,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// The data that `status` shows.
+struct ClusterStatus {
+    verdict: Verdict,
+    warnings: Vec<String>,
+    /// When the missing replicas will be back, if the meta group can tell.
+    outlook: Option<String>,
+    /// The figures of the node that was asked.
+    asked: Status,
+    clocks: Vec<ClockRow>,
+}
+
+pub(super) fn run(arguments: &StatusArguments, output: Format) -> Result<(), Failure> {
+    arguments.watch.run(output, || {
+        let status = with_client(&arguments.connection, async |client| read(&client).await)?;
+        output::print(&render(&status, output));
+        match status.verdict.problems.first() {
+            None => Ok(()),
+            Some(why) => Err(Failure::new(
+                Code::NotHealthy,
+                format!("the cluster is not healthy: {why}"),
+            )),
+        }
+    })
+}
+
+async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
+    let stats = inquire::through(client, &Question::Stats);
+    let (verdict, clocks, picture, stats) =
+        tokio::join!(survey::verdict(client), client.clocks(), glance(client), stats);
+    let asked = client.status().await.map_err(failure)?;
+    let verdict = verdict?;
+    Ok(ClusterStatus {
+        // A node of an older version has neither of these.
+        warnings: warnings(&stats.unwrap_or_default(), meta::now()),
+        clocks: clocks.unwrap_or_default(),
+        outlook: picture.and_then(|picture| outlook(&picture.ok()?, &verdict)),
+        verdict,
+        asked,
+    })
+}
+
+/// What is wrong with the nodes' clocks, in a line.
+fn clock_trouble(clocks: &[ClockRow]) -> Option<String> {
+    let of = |verdict| clocks.iter().filter(move |clock| clock.verdict == verdict);
+    let unclear: Vec<u64> = of(ClockVerdict::Unclear).map(|clock| clock.node).collect();
+    if !unclear.is_empty() {
+        let nodes = cluster::listed(&unclear);
+        return Some(format!(
+            "those of nodes {nodes} differ, and too few are alike to say which ones are right"
+        ));
+    }
+    let wrong = of(ClockVerdict::Wrong).map(|clock| {
+        let side = if clock.ahead_ms < 0 { "behind" } else { "ahead" };
+        format!("node {} is {} s {side}", clock.node, clock.ahead_ms.abs() / 1000)
+    });
+    let wrong: Vec<String> = wrong.collect();
+    (!wrong.is_empty()).then(|| wrong.join(", "))
+}
+
+fn clock_json(clock: &ClockRow) -> serde_json::Value {
+    let verdict = match clock.verdict {
+        ClockVerdict::Right => "right",
+        ClockVerdict::Wrong => "wrong",
+        ClockVerdict::Unclear => "unclear",
+    };
+    json!({ "node": clock.node, "aheadMs": clock.ahead_ms, "verdict": verdict })
+}
+
+fn render(status: &ClusterStatus, output: Format) -> String {
+    let ClusterStatus { verdict, asked, .. } = status;
+    let ((live, nodes), ranges) = (verdict.live_nodes(), verdict.counts());
+    let led = ranges.total - ranges.no_leader - ranges.unknown;
+    if output == Format::Json {
+        let item = json!({
+            "clusterId": asked.cluster_id,
+            "healthy": verdict.is_healthy(),
+            "problems": ([&verdict.problems[..], &status.warnings[..]].concat()),
+            "warnings": status.warnings,
+            "notes": verdict.notes,
+            "ready": asked.ready,
+            "node": asked.node,
+            "version": asked.version,
+            "uptimeSeconds": asked.uptime_seconds,
+            "leads": asked.leads,
+            "idsLeft": asked.ids_left,
+            "nodes": { "total": nodes, "live": live },
+            "ranges": { "total": ranges.total, "withLeader": led },
+            "clocks": status.clocks.iter().map(clock_json).collect::<Vec<_>>(),
+            "replicas": verdict.replicas_json(),
+            "zones": verdict.zones_json(),
+        });
+        return json_list("ClusterStatusList", vec![item]);
+    }
+    let health = verdict
+        .problems
+        .first()
+        .map_or("healthy".to_owned(), |why| format!("NOT HEALTHY: {why}"));
+    let outlook = status.outlook.as_ref().map(|outlook| format!("; {outlook}"));
+    let mut lines = Vec::new();
+    lines.extend(
+        verdict
+            .problems
+            .iter()
+            .map(|problem| format!("problem   {problem}")),
+    );
+    lines.extend(
+        status
+            .warnings
+            .iter()
+            .map(|warning| format!("warning   {warning}")),
+    );
+    lines.extend([
+        format!("cluster   {}", asked.cluster_id),
+        format!("health    {health}"),
+        format!("nodes     {live} of {nodes} live"),
+        format!("ranges    {led} of {} have a leader", ranges.total),
+        format!(
+            "replicas  {}{}",
+            verdict.replicas_text(),
+            outlook.unwrap_or_default()
+        ),
+    ]);
+    lines.extend(verdict.zones_text().map(|zones| format!("zones     {zones}")));
+    lines.extend(verdict.notes.iter().map(|note| format!("note      {note}")));
+    lines.push(format!(
+        "asked     node {} (version {}, up {} s, leads {} ranges)",
+        asked.node, asked.version, asked.uptime_seconds, asked.leads
+    ));
+    lines.extend(clock_trouble(&status.clocks).map(|trouble| format!("clocks    WRONG: {trouble}")));
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::tests::golden;
+    use crate::health::scenarios::Cluster;
+    use crate::meta::NodeState;
+    use ClockVerdict::{Right, Unclear, Wrong};
+
+    fn sample_status() -> Status {
+        Status {
+            cluster_id: "00ff".to_string(),
+            node: 1,
+            version: "0.1.0".to_string(),
+            ready: true,
+            nodes: 3,
+            nodes_live: 3,
+            ranges: 16,
+            ranges_led: 16,
+            leads: 5,
+            uptime_seconds: 42,
+            ids_left: 4096,
+            origin: 0,
+        }
+    }
+
+    fn clocks<const N: usize>(verdicts: [ClockVerdict; N]) -> Vec<ClockRow> {
+        let row = |(verdict, node)| ClockRow {
+            node,
+            ahead_ms: if verdict == Right { 3 } else { -3_600_000 },
+            verdict,
+        };
+        verdicts.into_iter().zip(1..).map(row).collect()
+    }
+
+    #[test]
+    fn results_look_like_this() {
+        let status = |cluster: &Cluster, clocks| ClusterStatus {
+            verdict: cluster.verdict(),
+            warnings: Vec::new(),
+            outlook: None,
+            asked: sample_status(),
+            clocks,
+        };
+        let whole = Cluster::new(3, &[&[1, 2, 3], &[1, 2, 3]]).zones("abc");
+        let drained = whole.clone().zones("aab").state(2, NodeState::Draining);
+        let all = [
+            status(&whole, clocks([Right, Right, Right])),
+            ClusterStatus {
+                warnings: vec!["node 2: its clock is wrong".to_owned()],
+                ..status(&drained, clocks([Right, Wrong, Right]))
+            },
+            ClusterStatus {
+                outlook: Some("what is not back in 291 s is replaced".to_owned()),
+                ..status(&whole.clone().down(3), clocks([Unclear, Unclear]))
+            },
+        ];
+        let text = [Format::Table, Format::Json]
+            .map(|output| all.each_ref().map(|it| render(it, output)).join("\n\n"));
+        golden("status.txt", &text.join("\n\n"));
+    }
+}

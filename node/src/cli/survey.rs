@@ -1,0 +1,260 @@
+//! Gets the verdict on the cluster's health for the command line. The connected node surveys the others. If it is too old for that, the facts
+//! are put together here from the questions that it does answer.
+
+use super::connect::failure;
+use super::inquire::understood;
+use super::{meta, order};
+use crate::admin::inquiry::{Question, Silence, Told};
+use crate::admin::stats::Stats;
+use crate::balance::{Health, Picture, Range};
+use crate::exit::Failure;
+use crate::health::legacy::{self, LegacyRange};
+use crate::health::{Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
+use crate::meta::{Answer, Query, Settings};
+use flotilla_client::{Client, Error, NodeRow, RangeRow};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long `node ls` waits for an older node's meta group.
+const META_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Surveys the cluster now, and judges it.
+pub(super) async fn verdict(client: &Client) -> Result<Verdict, Failure> {
+    facts(client).await.map(judge)
+}
+
+/// Returns the picture together with a survey, so that orders and explanations see lag and cut links.
+pub(super) async fn surveyed_picture(client: &Client) -> Result<Picture, Failure> {
+    let (picture, facts) = tokio::join!(order::picture(client), facts(client));
+    let mut picture = picture?;
+    picture.facts = Some(Arc::new(facts?));
+    Ok(picture)
+}
+
+/// Returns the state and the addresses of the nodes without waiting for a survey. The map is empty if they are not known.
+pub(super) async fn members(client: &Client) -> BTreeMap<u64, NodeFacts> {
+    if let Ok(Some(facts)) = ask(client, false).await {
+        return facts.nodes;
+    }
+    let fleet = tokio::time::timeout(
+        META_TIMEOUT,
+        meta::ask(client, &Query::Fleet { known_version: 0 }),
+    );
+    let Ok(Ok(Answer::Fleet(fleet))) = fleet.await else {
+        return BTreeMap::new();
+    };
+    let records = fleet.news.into_iter().flat_map(|news| news.nodes);
+    let members = records.map(|record| {
+        let facts = NodeFacts {
+            state: record.state,
+            http: record.member.addresses.http,
+            ..NodeFacts::default()
+        };
+        (record.member.node.0, facts)
+    });
+    members.collect()
+}
+
+async fn facts(client: &Client) -> Result<Facts, Failure> {
+    match ask(client, true).await? {
+        Some(facts) => Ok(facts),
+        None => legacy_facts(client).await,
+    }
+}
+
+/// Returns `None` if the connected node does not know the question.
+async fn ask(client: &Client, fresh: bool) -> Result<Option<Facts>, Failure> {
+    let question =
+        serde_json::to_vec(&Question::Health { fresh }).expect("plain data always has a JSON form");
+    let told = match client.inquire(&question).await {
+        Ok(told) => serde_json::from_slice(&told).map_err(|_| meta::not_understood())?,
+        Err(Error::BadRequest(_)) => return Ok(None),
+        Err(error) if error.is_unsupported() => return Ok(None),
+        Err(error) => return Err(failure(error)),
+    };
+    let facts = understood::<Facts>(told).into_values().flatten().next();
+    facts.map(Some).ok_or_else(meta::not_understood)
+}
+
+async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
+    let stats = super::inquire::through::<Stats>(client, &Question::Stats);
+    let (status, nodes, ranges, picture, stats) = tokio::join!(
+        client.status(),
+        client.nodes(),
+        client.ranges(),
+        order::glance(client),
+        stats
+    );
+    let observer = status.map_err(failure)?.node;
+    let (nodes, ranges) = (nodes.map_err(failure)?, ranges.map_err(failure)?);
+    // A version without a picture has no drains or rules that could be missed.
+    let is_confirmed = !matches!(picture, Some(Err(_)));
+    let picture = picture.and_then(Result::ok).unwrap_or_default();
+    let facts = assemble(&nodes, &ranges, &picture, &stats.unwrap_or_default());
+    Ok(Facts {
+        observer,
+        is_confirmed,
+        ..facts
+    })
+}
+
+/// Builds facts from the answers of an older node. `picture` and `told` are empty if it did not provide them.
+fn assemble(nodes: &[NodeRow], rows: &[RangeRow], picture: &Picture, told: &Told<Stats>) -> Facts {
+    let ranges = legacy_ranges(rows, picture);
+    let stats: BTreeMap<u64, Stats> = told
+        .iter()
+        .filter_map(|(id, it)| Some((*id, it.clone().ok()?)))
+        .collect();
+    let is_silent = |id: u64| matches!(told.get(&id), Some(Err(Silence::NoAnswer | Silence::Unreachable)));
+    let live: BTreeSet<u64> = nodes
+        .iter()
+        .filter(|it| it.live && !is_silent(it.id))
+        .map(|it| it.id)
+        .collect();
+    // An older node does not list its links. One that counts more short ranges than another one misses some node.
+    let least_short = stats
+        .values()
+        .map(|stats| stats.ranges.short)
+        .min()
+        .unwrap_or_default();
+    let report = |id: u64| {
+        let led = ranges.iter().filter(|(_, range)| range.leader == Some(id));
+        let led = led.map(|(id, range)| LegacyRange {
+            id: *id,
+            homes: range.homes.iter().copied().collect(),
+            learners: range.learners.iter().copied().collect(),
+            requests: range.requests,
+        });
+        let barred = ranges.iter().filter(|(_, range)| range.barred.contains(&id));
+        NodeReport {
+            links: live.clone(),
+            misses_nodes: stats
+                .get(&id)
+                .is_some_and(|it| it.ranges.short > least_short && it.barred == 0),
+            barred: barred.map(|(id, _)| *id).collect(),
+            ..legacy::report(id, led.collect(), &stats)
+        }
+    };
+    let mut members: BTreeMap<u64, NodeFacts> = BTreeMap::new();
+    for (id, node) in &picture.nodes {
+        let facts = members.entry(*id).or_default();
+        (facts.state, facts.zone) = (node.state, zone_of(&node.labels, &picture.settings));
+        facts.replaced_in_seconds = match node.health {
+            Health::Live => None,
+            Health::Silent(seconds) => Some(picture.dead_after.saturating_sub(seconds)),
+            Health::Dead => Some(0),
+        };
+    }
+    for node in nodes {
+        members.entry(node.id).or_default().response = match node.live {
+            _ if live.contains(&node.id) => Response::Report(report(node.id)),
+            true => Response::NoAnswer,
+            false => Response::Unreachable,
+        };
+    }
+    let Settings {
+        replicas, is_paused, ..
+    } = picture.settings;
+    Facts {
+        nodes: members,
+        ranges: RangeHomes::group(
+            ranges
+                .iter()
+                .map(|(id, range)| (*id, range.homes.iter().copied().collect())),
+        ),
+        replicas,
+        is_paused,
+        ..Facts::default()
+    }
+}
+
+/// Returns the ranges of the node's list, and the meta group. The list has the newer leaders, and the picture knows the learners.
+fn legacy_ranges(rows: &[RangeRow], picture: &Picture) -> BTreeMap<u64, Range> {
+    let ranges = rows.iter().map(|row| {
+        let known = picture.ranges.get(&row.id).cloned().unwrap_or_default();
+        let homes: Vec<u64> = row.voters.iter().chain(&row.learners).copied().collect();
+        let learners = known.learners.iter().chain(&row.learners).copied();
+        let learners = learners.filter(|node| homes.contains(node)).collect();
+        (
+            row.id,
+            Range {
+                homes,
+                learners,
+                leader: row.leader,
+                ..known
+            },
+        )
+    });
+    let meta = picture.ranges.get_key_value(&multiraft::GroupId::META.0);
+    ranges
+        .chain(meta.map(|(id, range)| (*id, range.clone())))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balance::orders::tests::cluster;
+    use crate::health::Counts;
+
+    fn may_stop(stats: Option<[Stats; 3]>) -> (bool, Vec<u64>) {
+        let picture = cluster(3, 3);
+        let nodes = [1, 2, 3].map(|id| NodeRow {
+            id,
+            live: true,
+            ..NodeRow::default()
+        });
+        let rows = [2, 3].map(|id| RangeRow {
+            id,
+            leader: Some(1),
+            voters: vec![1, 2, 3],
+            ..RangeRow::default()
+        });
+        let told = (1..).zip(stats.into_iter().flatten().map(Ok)).collect();
+        let verdict = judge(Facts {
+            is_confirmed: true,
+            ..assemble(&nodes, &rows, &picture, &told)
+        });
+        (
+            verdict.is_healthy(),
+            (1..=3).filter(|id| verdict.may_stop(*id)).collect(),
+        )
+    }
+
+    #[test]
+    fn older_nodes_are_judged_by_the_figures_that_they_have() {
+        let well = || Stats {
+            uptime_seconds: 600,
+            ..Stats::default()
+        };
+        assert_eq!(may_stop(Some([well(), well(), well()])), (true, vec![1, 2, 3]));
+        let leader = Stats {
+            behind: [(3, 400)].into(),
+            ..well()
+        };
+        assert_eq!(may_stop(Some([leader, well(), well()])), (false, vec![3]));
+        let restarted = Stats {
+            uptime_seconds: 2,
+            ..well()
+        };
+        assert_eq!(
+            may_stop(Some([well(), well(), restarted])),
+            (false, vec![3]),
+            "its leader has not looked yet"
+        );
+        let cut = || Stats {
+            ranges: Counts {
+                short: 2,
+                ..Counts::default()
+            },
+            ..well()
+        };
+        assert_eq!(may_stop(Some([cut(), cut(), well()])), (false, vec![]));
+        assert_eq!(
+            may_stop(None),
+            (true, vec![]),
+            "without figures, no follower is relied on"
+        );
+    }
+}
