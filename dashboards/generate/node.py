@@ -29,7 +29,7 @@ state = stat("State", (
 needed = stat("A restart stops", (
     "Groups that would lose their majority if this node stopped now.",
     "any: do not restart it. Ask first: another node has a barred replica, and only the command can tell.",
-    "`flotilla node drain ID --dry-run`.",
+    "`flotilla node safe-to-stop ID`.",
 ), here(q.NEEDED), "suffix: groups", steps("green", red=1), words={0: ("no group", "green"), **q.ASK_FIRST})
 uptime = stat("Up for", (
     "Since the process started.",

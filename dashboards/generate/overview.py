@@ -9,6 +9,7 @@ DEGRADED = [
     f"{q.NOT_SCRAPED} > 0",
     f"{q.unhealthy('short')} > 0",
     'flotilla_nodes{state="unreachable"} > 0',
+    "max(flotilla_cluster_healthy) == 0",
     "max(flotilla_meta_has_leader) == 0",
     "flotilla_healthcheck == 0",
     "flotilla_node_unfit > 0",

@@ -63,7 +63,7 @@ NOT_OK = rate(f'flotilla_requests_total{{{CLIENTS}, code!="ok"}}')
 FAILED = rate(f'flotilla_requests_total{{{CLIENTS}, code!~"ok|invalid"}}')
 FAILED_SHARE = f"max(sum by (op) ({FAILED}) / sum by (op) ({ASKED}))"
 
-RANGES_DOWN = unhealthy("no_leader|no_majority")
+RANGES_DOWN = unhealthy("no_leader|no_majority|frozen")
 UNREACHABLE = of_cluster('flotilla_nodes{state="unreachable"}')
 # A dead node may have left the targets, and one that is cut off still answers Prometheus: whoever misses more is right.
 NODES_DOWN = f"({UNREACHABLE} > sum(1 - up)) or sum(1 - up)"
@@ -89,10 +89,10 @@ UPTIME = "time() - process_start_time_seconds"
 LAG = 'max by (node_id) (label_replace(flotilla_peer_lag_entries, "node_id", "$1", "peer", "(.*)"))'
 BEHIND = f"({EVER_SEEN} * on (node_id) group_left () {LAG}) or 0 * {ANSWERING}"
 
-# A node does not know of replicas that are barred on others. Then it must not be told to go ahead: -1.
+# A node that no range needs must not be told to go ahead if the verdict forbids it for another reason: -1.
 NEEDED = (
     "(flotilla_ranges_needing_node > 0)"
-    " or (0 * flotilla_ranges_needing_node - 1 and flotilla_replicas_barred < scalar(sum(flotilla_replicas_barred)))"
+    " or (0 * flotilla_ranges_needing_node - 1 and flotilla_node_safe_to_stop == 0)"
     " or flotilla_ranges_needing_node"
 )
 ASK_FIRST = {-1: ("ask first", "orange")}

@@ -36,7 +36,8 @@ differ = stat("Replicas that differ", (
     "`flotilla range check`; runbook FlotillaReplicaBarred.",
 ), 'sum(flotilla_replicas_barred) + round(sum(increase(flotilla_audits_total{verdict="unclear"}[1h])))', colours=steps("green", red=1))
 
-TROUBLES = {"no leader": "no_leader", "no majority": "no_majority", "short": "short", "at risk": "at_risk"}
+TROUBLES = {"no leader": "no_leader", "no majority": "no_majority", "short": "short", "at risk": "at_risk",
+            "lagging": "lagging", "frozen": "frozen", "wrong clock": "wrong_clock"}
 trouble = graph("Ranges in trouble", (
     "Each range counts once in a line, and may be in several. short: fewer live replicas than wanted. at risk: one more loss stops it.",
     "above 0 and not falling. The replicas of a lost node are replaced after five minutes, if another node can take them.",
@@ -46,7 +47,7 @@ trouble = graph("Ranges in trouble", (
 needed = each_node("Groups that need the node", (
     "Groups that would lose their majority if this node stopped now.",
     "above 0: do not restart this node.",
-    "`flotilla node drain ID --dry-run`.",
+    "`flotilla node safe-to-stop ID`.",
 ), "flotilla_ranges_needing_node", "short")
 
 replicas = each_node("Replicas", (

@@ -224,13 +224,74 @@ tests:
       - {eval_time: 34m, alertname: FlotillaMajorityAtRisk}
       - {eval_time: 34m, alertname: FlotillaRangesShort}
 
-  - name: elections do not end; flotilla-2 is restarted node by node
+  - name: a zone holds a majority; flotilla-2 has one zone, and flotilla-3 a drained node
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_zones{job="flotilla",instance="a",state="needed"}', values: 1x35 0x5}
+      - {series: 'flotilla_zones{job="flotilla",instance="a",state="tolerated"}', values: 1x35 3x5}
+      - {series: 'flotilla_zones{job="flotilla-2",instance="a",state="needed"}', values: 1x40}
+      - {series: 'flotilla_zones{job="flotilla-2",instance="a",state="tolerated"}', values: 0x40}
+      - {series: 'flotilla_zones{job="flotilla-3",instance="a",state="needed"}', values: 2x40}
+      - {series: 'flotilla_zones{job="flotilla-3",instance="a",state="tolerated"}', values: 1x40}
+      - {series: 'flotilla_node_state{job="flotilla-3",instance="a",state="draining"}', values: 1x40}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: FlotillaZoneAtRisk}
+      - eval_time: 32m
+        alertname: FlotillaZoneAtRisk
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "Zones of flotilla whose loss would stop ranges: 1"
+              description: "`flotilla status` names the zones and the ranges."
+              runbook_url: docs/runbooks.md#flotillazoneatrisk
+      - {eval_time: 38m, alertname: FlotillaZoneAtRisk}
+
+  - name: a problem without an alert of its own; flotilla-2 has a frozen range and one with a wrong clock
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_cluster_healthy{job="flotilla",instance="a"}', values: 0x20 1x5}
+      - {series: 'flotilla_cluster_healthy{job="flotilla-2",instance="a"}', values: 0x20 1x5}
+      - {series: 'flotilla_nodes{job="flotilla-2",instance="a",state="live"}', values: 1x25}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla-2",instance="a",state="frozen"}', values: 1x20 0x5}
+      - {series: 'flotilla_ranges_unhealthy{job="flotilla-2",instance="a",state="wrong_clock"}', values: 2x20 0x5}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: FlotillaNotHealthy}
+      - eval_time: 18m
+        alertname: FlotillaNotHealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "flotilla is not healthy"
+              description: "The first lines of `flotilla status` say why."
+              runbook_url: docs/runbooks.md#flotillanothealthy
+      - eval_time: 18m
+        alertname: FlotillaRangesDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla-2, state: frozen}
+            exp_annotations:
+              summary: "Ranges of flotilla-2 that stay frozen for a merge: 1"
+              description: "Their keys can be neither read nor written. `flotilla status` names them."
+              runbook_url: docs/runbooks.md#flotillarangesdown
+      - eval_time: 18m
+        alertname: FlotillaClockWrong
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla-2, state: wrong_clock}
+            exp_annotations:
+              summary: "Ranges of flotilla-2 whose own clock is wrong: 2"
+              description: "Their keys expire at the wrong time. `flotilla status` names them."
+              runbook_url: docs/runbooks.md#flotillaclockwrong
+      - {eval_time: 23m, alertname: FlotillaNotHealthy}
+
+  - name: elections do not end; flotilla-2 is restarted node by node, and flotilla-3 hands leaders over
     interval: 1m
     input_series:
       - {series: 'flotilla_ranges{job="flotilla",instance="a"}', values: 16x40}
       - {series: 'flotilla_raft_elections_won_total{job="flotilla",instance="a"}', values: 0+10x25 250x15}
       - {series: 'flotilla_ranges{job="flotilla-2",instance="a"}', values: 16x40}
       - {series: 'flotilla_raft_elections_won_total{job="flotilla-2",instance="a"}', values: 0+6x6 36x34}
+      - {series: 'flotilla_ranges{job="flotilla-3",instance="a"}', values: 16x40}
+      - {series: 'flotilla_raft_elections_won_total{job="flotilla-3",instance="a"}', values: 0+10x40}
+      - {series: 'flotilla_raft_handovers_total{job="flotilla-3",instance="a"}', values: 0+9x40}
     alert_rule_test:
       - {eval_time: 10m, alertname: FlotillaElectionsDoNotEnd}
       - eval_time: 20m

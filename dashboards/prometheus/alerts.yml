@@ -107,6 +107,15 @@ groups:
           description: "Their keys can be neither read nor written. `flotilla status` says which nodes they lack."
           runbook_url: docs/runbooks.md#flotillarangesdown
       - alert: FlotillaRangesDown
+        expr: max by (job, state) (job_state:flotilla_ranges_unhealthy:max{state="frozen"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Ranges of {{ $labels.job }} that stay frozen for a merge: {{ $value }}"
+          description: "Their keys can be neither read nor written. `flotilla status` names them."
+          runbook_url: docs/runbooks.md#flotillarangesdown
+      - alert: FlotillaRangesDown
         expr: max by (job) (flotilla_meta_has_leader) == 0
         for: 2m
         labels:
@@ -136,9 +145,39 @@ groups:
           summary: "Ranges of {{ $labels.job }} that are short of replicas: {{ $value }}"
           description: "`flotilla balance plan` says what keeps them from being repaired."
           runbook_url: docs/runbooks.md#flotillarangesshort
+      - alert: FlotillaZoneAtRisk
+        # A cluster in a single zone is not meant to survive its loss. While ranges are short or a node is drained, no zone can be spared.
+        expr: |
+          min by (job) (flotilla_zones{state="needed"}) > 0
+          and max by (job) (sum by (job, instance) (flotilla_zones)) > 1
+          unless on (job) job_state:flotilla_ranges_unhealthy:max{state="short"} > 0
+          unless on (job) flotilla_node_state{state="draining"} > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Zones of {{ $labels.job }} whose loss would stop ranges: {{ $value }}"
+          description: "`flotilla status` names the zones and the ranges."
+          runbook_url: docs/runbooks.md#flotillazoneatrisk
+      - alert: FlotillaNotHealthy
+        # This covers the problems that have no alert of their own, so it is quiet while an alert for nodes, ranges or a full disk is active.
+        expr: |
+          max by (job) (flotilla_cluster_healthy) == 0
+          unless on (job) ALERTS{alertname=~"Flotilla(NodeDown|NodeNotReady|RangesDown|RangesShort|DiskFull|ClockWrong)"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} is not healthy"
+          description: "The first lines of `flotilla status` say why."
+          runbook_url: docs/runbooks.md#flotillanothealthy
       - alert: FlotillaElectionsDoNotEnd
-        # As many as there are ranges, again and again. Restarting all nodes in turn makes twice as many, once.
-        expr: sum by (job) (increase(flotilla_raft_elections_won_total[5m])) > max by (job) (flotilla_ranges)
+        # As many as there are ranges, again and again. Handovers are planned work and do not count; older nodes do not export them.
+        expr: |
+          sum by (job) (
+            increase(flotilla_raft_elections_won_total[5m]) - increase(flotilla_raft_handovers_total[5m])
+            or increase(flotilla_raft_elections_won_total[5m])
+          ) > max by (job) (flotilla_ranges)
         for: 15m
         labels:
           severity: warning
@@ -272,6 +311,15 @@ groups:
         annotations:
           summary: "The wall clock of {{ $labels.instance }} is {{ humanizeDuration $value }} from the middle one"
           description: "`flotilla node stats` shows all clocks."
+          runbook_url: docs/runbooks.md#flotillaclockwrong
+      - alert: FlotillaClockWrong
+        expr: max by (job, state) (job_state:flotilla_ranges_unhealthy:max{state="wrong_clock"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Ranges of {{ $labels.job }} whose own clock is wrong: {{ $value }}"
+          description: "Their keys expire at the wrong time. `flotilla status` names them."
           runbook_url: docs/runbooks.md#flotillaclockwrong
       - alert: FlotillaCertificateEnds
         expr: flotilla_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
