@@ -474,7 +474,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.keys",
         form: SWITCH,
         default: "true",
-        doc: "Show the first 48 bytes of keys in log lines about slow requests, and in the lists of hot keys and slow requests on the page. Values are never shown.",
+        doc: "Show the first 48 bytes of hot keys and of the keys of slow requests, in the log and on the page. Values are never shown.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|is_on| o.log.keys = is_on),
     },
