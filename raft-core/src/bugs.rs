@@ -54,6 +54,7 @@ pub enum Bug {
     HangingDiskIgnored,
     LossForgotten,
     RejectionOfConfirmedIgnored,
+    TimeoutResendsEntries,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -25,6 +25,12 @@ pub(crate) const DISK_TIMEOUTS: u32 = 4;
 /// Signs of lapses that a replica remembers, so as not to report them again.
 pub(crate) const LAPSES_MAX: usize = 16;
 
+/// A probe whose entries cost at most this much is repeated after a timeout, because a loss check is hardly smaller.
+pub(crate) const REPEATED_PROBE_BYTES_MAX: u64 = 64;
+
+/// The timeout for appends doubles with each retry, up to this many of the longest election timeouts.
+pub(crate) const RETRY_TIMEOUTS_MAX: u32 = 2;
+
 /// Members of one group, learners and both halves of a joint membership included.
 pub const MEMBERS_MAX: usize = 64;
 

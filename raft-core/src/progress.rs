@@ -5,11 +5,16 @@
 //!   Probe ------------> Replicate    Probe, Replicate -----------> Snapshot: ordered <---> failed
 //!     ^                     |                                          |
 //!     +---------------------+       it arrived, or was not needed      |
-//!     | rejected, lost,     <------------------------------------------+
-//!       or unreachable
+//!     | rejected            <------------------------------------------+
 //! ```
+//!
+//! A timeout never makes the leader send entries again, because a slow link or a slow disk looks the same as a loss.
+//! Instead the leader sends a *loss check*: an empty append that follows the last entry in flight. Appends do not
+//! overtake each other, so the peer acknowledges the check if everything arrived, and rejects it otherwise. The leader
+//! then resends from the position in the rejection. A network that reorders appends only causes needless copies.
 
 use crate::bugs::{self, Bug};
+use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX};
 use crate::log::Log;
 use crate::options::Options;
 use crate::ready::{OrderId, PeerStatus, Sending};
@@ -40,6 +45,14 @@ pub(crate) struct Peer {
     pub(crate) rested: (Round, Index),
     /// The host does not hear its node.
     pub(crate) is_lost: bool,
+    /// The host has no room for appends to this peer: see [`Replica::defer_appends`](crate::Replica::defer_appends).
+    pub(crate) is_deferred: bool,
+    /// The last index and the bytes of the unanswered probe, if it carries entries.
+    probed: Option<(Index, u64)>,
+    /// How many timeouts have passed since the peer last responded to an append. Each one doubles the next timeout.
+    retries: u32,
+    /// A loss check must be sent after this index.
+    check_due: Option<Index>,
 }
 
 /// How entries are sent to a peer.
@@ -76,6 +89,8 @@ pub(crate) struct Inflight {
     bytes: u64,
     /// Since when nothing was acknowledged while something was unanswered.
     waiting_since: Instant,
+    /// The host reported that it dropped some of these appends. The peer would reject any that follow the gap.
+    is_suspect: bool,
 }
 
 impl Inflight {
@@ -84,6 +99,7 @@ impl Inflight {
             sent: VecDeque::new(),
             bytes: 0,
             waiting_since: now,
+            is_suspect: false,
         }
     }
 
@@ -93,7 +109,9 @@ impl Inflight {
 
     /// True when nothing more may leave before an acknowledgement.
     pub(crate) fn is_full(&self, options: &Options) -> bool {
-        self.sent.len() >= options.inflight_messages_max || self.bytes >= options.inflight_bytes_max as u64
+        self.is_suspect
+            || self.sent.len() >= options.inflight_messages_max
+            || self.bytes >= options.inflight_bytes_max as u64
     }
 
     fn add(&mut self, now: Instant, last: Index, bytes: u64) {
@@ -110,6 +128,16 @@ impl Inflight {
             self.bytes -= bytes;
         }
         self.waiting_since = now;
+        self.is_suspect &= !self.sent.is_empty();
+    }
+
+    /// Forgets the appends that end after `index`.
+    fn take_back(&mut self, index: Index) {
+        while let Some((_, bytes)) = self.sent.back().copied().filter(|(last, _)| *last > index) {
+            self.sent.pop_back();
+            self.bytes -= bytes;
+        }
+        self.is_suspect &= !self.sent.is_empty();
     }
 }
 
@@ -120,6 +148,8 @@ pub(crate) enum NextSend {
     Wait,
     /// Entries from `next` on, or an empty probe.
     Append,
+    /// A loss check: an empty append after this index.
+    Check(Index),
     /// They must be read from the host's store first.
     Fetch,
     /// They are gone.
@@ -141,6 +171,10 @@ impl Peer {
             is_stateless: false,
             rested: (Round(0), Index(0)),
             is_lost: false,
+            is_deferred: false,
+            probed: None,
+            retries: 0,
+            check_due: None,
         }
     }
 
@@ -159,13 +193,18 @@ impl Peer {
     }
 
     pub(crate) fn next_send(&self, now: Instant, log: &Log, options: &Options) -> NextSend {
+        if let Some(last) = self.check_due
+            && last >= log.truncated().index
+        {
+            return NextSend::Check(last);
+        }
         let behind = self.next <= log.last().index;
         let may_send = match &self.progress {
             Progress::Probe { sent } => sent.is_none(),
             Progress::Replicate(inflight) => behind && !inflight.is_full(options),
             Progress::Snapshot(_) => false,
         };
-        if !may_send || self.fetching.is_some() {
+        if !may_send || self.is_deferred || self.fetching.is_some() {
             NextSend::Wait
         } else if self.is_stateless || self.next <= log.truncated().index {
             // A snapshot for somebody who does not answer would hold the place of one that is taken.
@@ -180,10 +219,41 @@ impl Peer {
         }
     }
 
+    /// Returns the index of the last entry that was sent and is not acknowledged.
+    fn last_in_flight(&self) -> Option<Index> {
+        match &self.progress {
+            Progress::Probe { .. } => self.probed.map(|(last, _)| last),
+            Progress::Replicate(inflight) => inflight.sent.back().map(|(last, _)| *last),
+            Progress::Snapshot(_) => None,
+        }
+    }
+
+    /// Records that the loss check was sent.
+    pub(crate) fn on_check_sent(&mut self) {
+        self.check_due = None;
+    }
+
+    /// Records that the append after `previous`, and all later ones, did not leave the host.
+    pub(crate) fn defer(&mut self, previous: Index) {
+        (self.is_deferred, self.check_due) = (true, None);
+        match &mut self.progress {
+            Progress::Probe { .. } => self.probe(self.next),
+            Progress::Replicate(inflight) => {
+                inflight.take_back(previous);
+                self.next = self.next.min(previous.max(self.matched).next());
+                self.fetching = None;
+            }
+            Progress::Snapshot(_) => {}
+        }
+    }
+
     /// An append with entries up to `last` (none: an empty probe) left.
     pub(crate) fn on_sent(&mut self, now: Instant, last: Option<Index>, bytes: u64) {
         match &mut self.progress {
-            Progress::Probe { sent } => *sent = Some(now),
+            Progress::Probe { sent } => {
+                *sent = Some(now);
+                self.probed = last.map(|last| (last, bytes));
+            }
             Progress::Replicate(inflight) => {
                 if let Some(last) = last {
                     inflight.add(now, last, bytes);
@@ -199,15 +269,21 @@ impl Peer {
         let news = index > self.matched;
         self.matched = self.matched.max(index);
         self.is_stateless &= !news;
+        // A probe's entries may still be in flight when a heartbeat confirms the entry before them.
+        let ends_probe = match self.probed {
+            Some(_) => index >= self.next,
+            None => index.next() >= self.next,
+        };
         match &mut self.progress {
             Progress::Replicate(inflight) => {
                 if news {
                     inflight.acknowledge(now, index);
+                    (self.retries, self.check_due) = (0, None);
                 }
                 self.next = self.next.max(self.matched.next());
             }
             // Only an answer to this probe, or better, ends it.
-            Progress::Probe { .. } if index.next() >= self.next => self.replicate(now),
+            Progress::Probe { .. } if ends_probe => self.replicate(now),
             Progress::Probe { .. } | Progress::Snapshot(_) => {
                 self.next = self.next.max(self.matched.next());
             }
@@ -221,7 +297,10 @@ impl Peer {
         let current = match &self.progress {
             // The answer to a message that was overtaken: it has acknowledged more since.
             Progress::Replicate(_) => previous > self.matched,
-            Progress::Probe { .. } => previous.next() == self.next && previous > self.matched,
+            Progress::Probe { .. } => {
+                let answers_check = self.retries > 0 && self.last_in_flight() == Some(previous);
+                (previous.next() == self.next || answers_check) && previous > self.matched
+            }
             Progress::Snapshot(_) => false,
         };
         if bugs::is_on(Bug::LateRejectionRewinds) {
@@ -250,6 +329,9 @@ impl Peer {
         if is_news && !self.is_stateless {
             self.probe(Index(1));
             self.is_stateless = true;
+        } else if matches!(self.progress, Progress::Replicate(_)) && self.retries > 0 {
+            // This may be the response to a loss check. A probe shows whether the peer lost its state (`forget`).
+            self.probe(self.matched.next());
         }
         is_news
     }
@@ -257,37 +339,52 @@ impl Peer {
     /// Goes back to one append at a time, from `next`.
     pub(crate) fn probe(&mut self, next: Index) {
         self.next = next.max(self.matched.next());
-        self.progress = Progress::Probe { sent: None };
-        self.fetching = None;
+        self.enter(Progress::Probe { sent: None });
     }
 
     fn replicate(&mut self, now: Instant) {
         self.next = self.matched.next();
-        self.progress = Progress::Replicate(Inflight::new(now));
-        self.fetching = None;
+        self.enter(Progress::Replicate(Inflight::new(now)));
     }
 
-    /// It answered a heartbeat, saying that it holds our log up to `matched`. If what we sent since seems
-    /// lost, sends it again. Messages are never resent to a peer that does not answer heartbeats. A probe,
-    /// which is all that is in flight, is repeated after a heartbeat interval. A pipelined append counts as lost only after the
-    /// shortest election timeout: a slow fsync looks the same from here, and to probe ends the pipeline. (A gap in what arrived
-    /// does not wait so long: the peer rejects what follows it.)
-    pub(crate) fn recover_lost(&mut self, now: Instant, matched: Index, options: &Options) {
-        let is_lost = |since: Instant, patience: Duration| now - since >= patience;
-        match &self.progress {
-            Progress::Probe { sent: Some(since) } if is_lost(*since, options.heartbeat_interval) => {
-                self.probe(self.next);
+    /// Changes the way of sending, and forgets what was in flight.
+    fn enter(&mut self, progress: Progress) {
+        self.progress = progress;
+        (self.fetching, self.probed) = (None, None);
+        (self.retries, self.check_due) = (0, None);
+    }
+
+    /// Looks for lost appends after the peer reported, in response to a heartbeat, that it holds our log up to
+    /// `matched`. Our log begins after `base`. A peer that does not respond to heartbeats receives no retries.
+    ///
+    /// A probe times out after a heartbeat interval, and pipelined appends after the shortest election timeout. A gap
+    /// in the middle of the pipeline needs no timeout, because the peer rejects the append that follows it.
+    pub(crate) fn recover_lost(&mut self, now: Instant, matched: Index, base: Index, options: &Options) {
+        let longest = options.election_timeout_max.saturating_mul(RETRY_TIMEOUTS_MAX);
+        let factor = 2_u32.saturating_pow(self.retries);
+        let is_late =
+            |since: Instant, timeout: Duration| now - since >= timeout.saturating_mul(factor).min(longest);
+        match &mut self.progress {
+            Progress::Probe { sent: Some(since) } if is_late(*since, options.heartbeat_interval) => {
+                *since = now;
+                let is_large = self
+                    .probed
+                    .is_some_and(|(_, bytes)| bytes > REPEATED_PROBE_BYTES_MAX);
+                self.retry(is_large, self.next, base);
             }
             Progress::Replicate(inflight) if !inflight.is_empty() => {
-                let patience = options.election_timeout_min;
-                if matched < self.next.previous() && is_lost(inflight.waiting_since, patience) {
-                    self.probe(self.matched.next());
+                let is_reported = inflight.is_suspect && self.retries == 0;
+                if is_reported || is_late(inflight.waiting_since, options.election_timeout_min) {
+                    inflight.waiting_since = now;
+                    // A peer that restarted has certainly lost what was in flight to its old process.
+                    let has_restarted = matched == Index(0) && self.matched > Index(0);
+                    self.retry(!has_restarted, self.matched.next(), base);
                 }
             }
             // It restarted and does not know any more how far its log is ours: an empty probe tells it.
             Progress::Replicate(_) if matched < self.matched => self.probe(self.matched.next()),
             Progress::Snapshot(Shipment::Failed { since })
-                if is_lost(*since, options.election_timeout_max) =>
+                if now - *since >= options.election_timeout_max =>
             {
                 self.probe(self.next);
             }
@@ -295,13 +392,25 @@ impl Peer {
         }
     }
 
-    /// What is in flight to it is probably lost. Nothing more is sent before it shows a sign of life.
-    pub(crate) fn on_unreachable(&mut self, now: Instant) {
-        if let Progress::Replicate(inflight) = &self.progress
+    /// Handles a timeout: sends a loss check if `prefers_check` and the log still allows it, else probes from `next`.
+    fn retry(&mut self, prefers_check: bool, next: Index, base: Index) {
+        let retries = self.retries.saturating_add(1);
+        let may_check = prefers_check && !bugs::is_on(Bug::TimeoutResendsEntries);
+        self.check_due = self.last_in_flight().filter(|last| may_check && *last >= base);
+        if self.check_due.is_none() {
+            self.probe(next);
+        }
+        self.retries = retries;
+    }
+
+    /// Records that some appends in flight are probably lost. The peer receives no more entries until it has
+    /// acknowledged all of them or rejected a loss check, which follows its next response to a heartbeat.
+    pub(crate) fn on_unreachable(&mut self) {
+        if let Progress::Replicate(inflight) = &mut self.progress
             && !inflight.is_empty()
         {
-            self.probe(self.matched.next());
-            self.progress = Progress::Probe { sent: Some(now) };
+            inflight.is_suspect = true;
+            self.retries = 0;
         }
     }
 

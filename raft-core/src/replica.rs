@@ -52,7 +52,7 @@ pub struct Restored {
 ///
 /// Calls come in four kinds:
 /// * inputs: `step`, `tick`, `tick_ahead`, `campaign`, `propose`, `propose_stamp`, `propose_change`, `read`,
-///   `transfer_leadership`, `offer`, `install`, `truncate`, `unreachable`
+///   `transfer_leadership`, `offer`, `install`, `truncate`, `unreachable`, `defer_appends`, `resume_appends`
 /// * completions: `on_durable`, `on_applied`, `on_checkpointed`, `on_fetched`, `on_snapshot_sent`
 /// * outputs: `ready`, `deadline`
 /// * questions: `status`, `is_leader`, `leader`, `membership`
@@ -406,14 +406,37 @@ impl Replica {
         result
     }
 
-    /// What was sent to `peer` last was probably lost: it gets nothing more until it shows a sign of life, and then
-    /// everything from what it acknowledged on.
+    /// Reports that some appends to `peer` were probably lost. The leader sends it no more entries until it knows
+    /// which ones arrived, and then resends only the others.
     pub fn unreachable(&mut self, now: Instant, peer: ReplicaId) {
         self.advance_clock(now);
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer(peer)
         {
-            peer.on_unreachable(self.now);
+            peer.on_unreachable();
+        }
+        self.check_input();
+    }
+
+    /// Takes back the append to `peer` that follows the entry `previous`, and all later appends to it, because the host
+    /// has no room to send them. The host discards these messages. The leader sends `peer` no entries until
+    /// [`Replica::resume_appends`], or until it is elected again. Heartbeats continue.
+    pub fn defer_appends(&mut self, peer: ReplicaId, previous: Index) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(peer) = leader.peer(peer)
+        {
+            peer.defer(previous);
+        }
+        self.check_input();
+    }
+
+    /// Lets the leader send entries to `peer` again after [`Replica::defer_appends`].
+    pub fn resume_appends(&mut self, peer: ReplicaId) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(peer) = leader.peer(peer)
+        {
+            peer.is_deferred = false;
+            leader.sends_due = true;
         }
         self.check_input();
     }

@@ -153,7 +153,7 @@ impl Replica {
         peer.pledged = peer.pledged.max(pledged);
         let is_news = peer.on_matched(now, matched);
         peer.leave_snapshot(base);
-        peer.recover_lost(now, matched, options);
+        peer.recover_lost(now, matched, base, options);
         if is_news {
             self.advance_commit();
             self.continue_transfer();
@@ -304,6 +304,11 @@ impl Replica {
                 peer.progress = Progress::Snapshot(Shipment::Ordered(order.id));
                 self.outbox.snapshots.push(order);
             }
+            NextSend::Check(last) => {
+                peer.on_check_sent();
+                let id = peer.id;
+                self.send_append(id, self.id_before(last.next()), Entries::default());
+            }
             NextSend::Fetch => {
                 peer.fetching = Some(peer.next);
                 self.outbox.fetch.push(LogFetch {
@@ -325,14 +330,19 @@ impl Replica {
         true
     }
 
-    fn send_entries(&mut self, at: usize, id: ReplicaId, next: Index, entries: Entries) {
-        let previous = EntryId {
+    /// Returns the ID of the entry before `next`, which must not be below the base of the log.
+    fn id_before(&self, next: Index) -> EntryId {
+        EntryId {
             term: self
                 .log
                 .term(next.previous())
                 .expect("the entry before what is sent is known"),
             index: next.previous(),
-        };
+        }
+    }
+
+    fn send_entries(&mut self, at: usize, id: ReplicaId, next: Index, entries: Entries) {
+        let previous = self.id_before(next);
         if let Role::Leader(leader) = &mut self.role {
             let bytes = entries.iter().map(|entry| entry.cost() as u64).sum();
             let last = entries.last().map(|entry| entry.id.index);

@@ -39,7 +39,7 @@ const fn row(
     }
 }
 
-const LEDGER: [Row; 47] = [
+const LEDGER: [Row; 48] = [
     row(
         Bug::VotesTwice,
         "B1",
@@ -320,6 +320,12 @@ const LEDGER: [Row; 47] = [
         Bug::RejectionOfConfirmedIgnored,
         "own",
         "lapses/a_follower_that_lost_confirmed_entries_gets_them_again",
+        None,
+    ),
+    row(
+        Bug::TimeoutResendsEntries,
+        "camunda#9820",
+        "replication/entries_on_a_slow_link_are_sent_once",
         None,
     ),
 ];
