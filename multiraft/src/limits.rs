@@ -114,6 +114,12 @@ pub const TAIL_BYTES_PER_GROUP_MIN: usize = 64 << 10;
 /// How often a worker wakes for heartbeats in one interval, as a rule, however many groups it leads.
 pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 
+/// How often a worker with deferred appends asks the network for room.
+pub(crate) const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A group whose deferred append has at most this many bytes resumes before the groups with larger ones.
+pub(crate) const SMALL_APPEND_BYTES_MAX: usize = 4 << 10;
+
 /// Snapshots that one worker sends at a time; more wait.
 pub const SNAPSHOTS_OUT_MAX: usize = 2;
 

@@ -70,6 +70,13 @@ pub trait RaftNetwork: Send + Sync {
     /// Sends, or drops when the node's queue is full or no link is up.
     fn send(&self, outgoing: Outgoing);
 
+    /// Returns how many more bytes of entries should be queued for `to` now, or `None` if the network does not limit
+    /// them. A worker that has used up this room keeps further entries in its logs, and asks again a few milliseconds
+    /// later. It may exceed the room by one append, so the queue's hard limit must be larger.
+    fn room_for_entries(&self, _to: NodeId) -> Option<usize> {
+        None
+    }
+
     /// True where every receiver is in this process: then nothing is encoded, frames have [`Frame::contents`] in place of
     /// chunks. Asked once, when the worker is made.
     fn is_in_process(&self) -> bool {
@@ -86,6 +93,10 @@ pub trait RaftNetwork: Send + Sync {
 impl<N: RaftNetwork + ?Sized> RaftNetwork for Arc<N> {
     fn send(&self, outgoing: Outgoing) {
         (**self).send(outgoing);
+    }
+
+    fn room_for_entries(&self, to: NodeId) -> Option<usize> {
+        (**self).room_for_entries(to)
     }
 
     fn is_in_process(&self) -> bool {

@@ -179,6 +179,8 @@ pub struct Worker<S, N, M> {
     lookout: Lookout,
     /// Nodes to which frames were lost, as told in this turn.
     unreachable: BTreeSet<NodeId>,
+    /// Groups that wait for room on a link.
+    backpressure: Backpressure,
     turn: Turn,
     counters: Counters,
 }
@@ -261,6 +263,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             removed: Vec::new(),
             lookout: Lookout::default(),
             unreachable: BTreeSet::new(),
+            backpressure: Backpressure::default(),
             turn: Turn::default(),
             counters: Counters::default(),
         };
@@ -297,6 +300,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.expire();
         self.check_barred();
         self.heed_losses();
+        self.resume_deferred();
 
         self.busy.groups.sort_unstable();
         let room = std::mem::take(&mut self.touched);
@@ -816,10 +820,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.fold(id, ready);
     }
 
-    fn fold(&mut self, id: GroupId, ready: Ready) {
+    fn fold(&mut self, id: GroupId, mut ready: Ready) {
         if let Some(snapshot) = ready.write.as_ref().and_then(|write| write.install.as_ref()) {
             self.install(id, snapshot);
         }
+        self.defer_excess(id, &mut ready.messages);
         self.introduce(id, &ready);
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         let node_of = |replica| group.node_of(replica);
@@ -963,10 +968,15 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         turn.now = self.moment.now;
         turn.took = clock.now() - turn.now;
         turn.deadline = match self.busy.groups.is_empty() {
-            true => [self.timers.next(), self.lookout.due(), self.barred_check_at()]
-                .into_iter()
-                .flatten()
-                .min(),
+            true => [
+                self.timers.next(),
+                self.lookout.due(),
+                self.barred_check_at(),
+                self.backpressure.deadline(),
+            ]
+            .into_iter()
+            .flatten()
+            .min(),
             false => Some(self.moment.now),
         };
         turn
@@ -1067,6 +1077,7 @@ fn seed_of(seed: u64, group: GroupId, replica: ReplicaId) -> u64 {
     mixed ^ (mixed >> 32)
 }
 
+mod backpressure;
 mod bars;
 mod checkpoints;
 mod lifecycle;
@@ -1076,6 +1087,7 @@ mod splits;
 #[cfg(test)]
 mod tests;
 
+use backpressure::Backpressure;
 use checkpoints::Wish;
 use lifecycle::Lifecycle;
 use lookout::Lookout;

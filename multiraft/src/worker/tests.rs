@@ -16,6 +16,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+mod backpressure;
 mod bars;
 mod chaos;
 mod hanging;
@@ -33,11 +34,17 @@ const GROUP: GroupId = GroupId(1);
 struct Wire {
     frames: Arc<Mutex<Vec<Outgoing>>>,
     bulks: Arc<Mutex<Vec<Bulk>>>,
+    /// The room for entries that every turn finds on every link.
+    room: Arc<Mutex<Option<usize>>>,
 }
 
 impl RaftNetwork for Wire {
     fn send(&self, outgoing: Outgoing) {
         self.frames.lock().unwrap().push(outgoing);
+    }
+
+    fn room_for_entries(&self, _to: NodeId) -> Option<usize> {
+        *self.room.lock().unwrap()
     }
 
     fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
