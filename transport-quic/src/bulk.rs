@@ -18,6 +18,9 @@
 //!
 //! A refusal may come at any time. A stream that is reset, ends early or does not match its trailer is forgotten by the receiver.
 //! The answer comes back on the stream itself, so that both belong together without a number.
+//!
+//! Most refusals follow the header or the first piece, and the application retries them. To waste little of a slow link, the sender
+//! waits for two round trips after the first piece, and pauses after a refusal.
 
 use crate::bucket::Bucket;
 use crate::dial::{self, DialError};
@@ -25,7 +28,7 @@ use crate::framing::{Batch, FrameError, FrameReader, Stream};
 use crate::hello::{self, HelloError, Purpose, StreamKind};
 use crate::limits::{
     BULK_ANSWER_TIMEOUT, BULK_BURST, BULK_GOODBYE_TIMEOUT, BULK_IN_MAX, BULK_OUT_MAX, BULK_PIECES_AHEAD,
-    BULK_STALL_TIMEOUT, PIECE_BYTES_MAX,
+    BULK_REFUSAL_WAIT, BULK_REFUSED_PAUSE_MAX, BULK_REFUSED_ROUND_TRIPS, BULK_STALL_TIMEOUT, PIECE_BYTES_MAX,
 };
 use crate::link::Greeted;
 use crate::peer::Peer;
@@ -40,7 +43,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const PIECE: u8 = 0;
 const END: u8 = 1;
@@ -207,6 +210,10 @@ async fn transfer(
     };
     let outcome = talk(shared, &connection, header, pieces).await;
     connection.close(Code::Done.into(), b"the bulk stream has ended");
+    if matches!(outcome, Ok(BulkOutcome::Refused(_) | BulkOutcome::NotSent(_))) {
+        // pace: limits the rate of refused attempts on a slow link.
+        sleep((connection.rtt() * BULK_REFUSED_ROUND_TRIPS).min(BULK_REFUSED_PAUSE_MAX)).await;
+    }
     outcome.unwrap_or_else(|broken| BulkOutcome::Lost(broken.to_string()))
 }
 
@@ -232,7 +239,7 @@ async fn talk(
     batch.begin(header.len());
     batch.put(header);
     batch.write(&mut stream).await?;
-    match write_pieces(shared, &mut stream, &mut pieces).await {
+    match write_pieces(shared, connection, &mut stream, &mut pieces).await {
         Ok(Written::All) => stream.finish(),
         Ok(Written::Cancelled(why)) => return Ok(BulkOutcome::Cancelled(why)),
         // A receiver that wants no more stops the stream, after its answer.
@@ -250,6 +257,7 @@ enum Written {
 
 async fn write_pieces(
     shared: &Shared,
+    connection: &Connection,
     stream: &mut Stream,
     pieces: &mut mpsc::Receiver<Pulled>,
 ) -> Result<Written, Broken> {
@@ -258,9 +266,14 @@ async fn write_pieces(
     loop {
         match pieces.recv().await {
             Some(Pulled::Piece(piece)) => {
+                let is_first = total == 0;
                 checksum.update(&piece);
                 total += piece.len() as u64;
                 write_piece(shared, stream, &mut batch, piece).await?;
+                if is_first {
+                    // pace: if the receiver refuses meanwhile, the next write fails.
+                    sleep(connection.rtt() * 2 + BULK_REFUSAL_WAIT).await;
+                }
             }
             Some(Pulled::End) => break,
             Some(Pulled::Failed(why)) => return Ok(Written::Cancelled(why)),
@@ -365,7 +378,10 @@ async fn read_pieces(
     let (pieces, receiving) = hand_over(receiver);
     let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
     loop {
-        let message = timeout(BULK_STALL_TIMEOUT, reader.next()).await;
+        let message = tokio::select! {
+            message = timeout(BULK_STALL_TIMEOUT, reader.next()) => message,
+            () = pieces.closed() => break, // the receiver has refused
+        };
         let message = message.map_err(|_| Broken::Stalled)??;
         let arrived = match cut(message.ok_or(Broken::Garbled)?)? {
             Message::Piece(piece) => {

@@ -4,7 +4,9 @@
 //! On the stream a frame is its length (u32 BE) and its bytes. There is no checksum: QUIC authenticates every packet.
 
 use crate::framing::{FrameError, FrameReader};
-use crate::limits::{FRAME_BYTES_MAX, LANE_BYTES_MAX, LANE_FRAMES_MAX, WRITE_BYTES};
+use crate::limits::{
+    FRAME_BYTES_MAX, LANE_BYTES_MAX, LANE_BYTES_SOFT, LANE_FRAMES_MAX, LANE_FRAMES_SOFT, WRITE_BYTES,
+};
 use crate::writing::{Message, More, Outbound};
 use bytes::Bytes;
 use multiraft::Frame;
@@ -141,6 +143,14 @@ impl LaneQueue {
         (state.frames.len(), state.bytes)
     }
 
+    /// Returns how many more bytes a sender that can wait should queue.
+    pub(crate) fn room(&self) -> usize {
+        match self.waiting() {
+            (frames, _) if frames >= LANE_FRAMES_SOFT => 0,
+            (_, bytes) => LANE_BYTES_SOFT.saturating_sub(bytes),
+        }
+    }
+
     /// Takes nothing more; the writer ends when everything that waits is written.
     pub(crate) fn finish(&self) {
         self.lock().open = false;
@@ -247,6 +257,21 @@ mod tests {
             );
             assert_eq!(queue.push(frame(2)), Ok(Pushed::Dropped { first: false }));
             assert_eq!((queue.waiting().0, dropped(&counters)), (LANE_FRAMES_MAX, 2));
+        }
+    }
+
+    #[test]
+    fn a_lane_reports_no_room_long_before_it_drops() {
+        for (frames, bytes) in [(LANE_FRAMES_SOFT, 1), (2, LANE_BYTES_SOFT / 2)] {
+            let (queue, _) = queue(WhenFull::DropNewest);
+            for _ in 0..frames {
+                assert!(queue.room() > 0);
+                assert_eq!(queue.push(frame(bytes)), Ok(Pushed::Queued));
+            }
+            assert_eq!(queue.room(), 0);
+            assert_eq!(queue.push(frame(FRAME_BYTES_MAX)), Ok(Pushed::Queued));
+            drain(&queue);
+            assert_eq!(queue.room(), LANE_BYTES_SOFT);
         }
     }
 

@@ -17,6 +17,10 @@ const _: () = assert!(INTRODUCTION_BYTES_MAX * 2 <= HELLO_BYTES_MAX);
 pub const LANE_FRAMES_MAX: usize = 8192;
 /// Bytes that may wait in one lane of one link.
 pub const LANE_BYTES_MAX: usize = 64 << 20;
+/// Workers defer their appends while this many frames wait in the lane for entries.
+pub(crate) const LANE_FRAMES_SOFT: usize = LANE_FRAMES_MAX / 2;
+/// Workers defer their appends while this many bytes wait in the lane for entries.
+pub(crate) const LANE_BYTES_SOFT: usize = 2 << 20;
 /// Calls to one node that may be unanswered.
 pub const CALLS_MAX: usize = 32 << 10;
 /// Bytes of the unanswered calls to one node.
@@ -74,6 +78,12 @@ pub(crate) const BULK_BURST: Duration = Duration::from_millis(4);
 pub(crate) const BULK_PIECES_AHEAD: usize = 4;
 /// A bulk stream on which nothing moves for this long is given up.
 pub(crate) const BULK_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// After its first piece, a bulk stream waits for a refusal for two round trips and this long.
+pub(crate) const BULK_REFUSAL_WAIT: Duration = Duration::from_millis(2);
+/// A refused bulk stream keeps its place for this many round trips, so that retries take little of a slow link.
+pub(crate) const BULK_REFUSED_ROUND_TRIPS: u32 = 10;
+/// The longest time for which a refused bulk stream keeps its place.
+pub(crate) const BULK_REFUSED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a receiver may take from the last byte to its answer: it makes everything durable meanwhile.
 pub(crate) const BULK_ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a receiver that has answered waits for the sender to close.
@@ -103,12 +113,20 @@ pub(crate) const PACKET_BYTES_MAX: u16 = 6500;
 pub(crate) const PACKETS_PER_ACK: u32 = 8;
 /// How long packets wait for their acknowledgement. Far below any timeout of ours.
 pub(crate) const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
-/// Bytes a fresh connection may have on their way. More than [`PACKETS_PER_ACK`] packets, or it would stand still until
-/// the delay is over; nodes and clients are near each other, and a burst of requests must not be paced.
+/// The window with which quinn's controllers start. [`FIRST_CEILING`] limits it until the path has carried more.
 pub(crate) const INITIAL_WINDOW: u64 = 1 << 20;
-/// A link may always have this many bytes on their way, whatever was lost: several seconds of heartbeats and of requests
-/// that nobody answers.
-pub(crate) const WINDOW_FLOOR: u64 = 256 << 10;
+/// Bytes that a new connection may have in flight. The queue of a slow link must hold them for a few connections at once.
+pub(crate) const FIRST_CEILING: u64 = 32 << 10;
+/// Bytes that a connection may always have in flight.
+pub(crate) const FLOOR_MIN: u64 = 16 << 10;
+/// Bytes that a connection may have in flight despite losses, if its path shows no other sign of congestion.
+pub(crate) const FLOOR_MAX: u64 = 256 << 10;
+/// A round trip that exceeds the shortest one by an eighth and this much shows that packets wait in a queue.
+pub(crate) const QUEUE_DELAY: Duration = Duration::from_millis(20);
+/// While packets wait in a queue for this long, the window does not grow beyond [`FLOOR_MAX`].
+pub(crate) const QUEUE_DELAY_MAX: Duration = Duration::from_millis(200);
+/// The window grows by this many bytes for each millisecond without an acknowledgement.
+pub(crate) const SILENCE_BYTES_PER_MS: u64 = 64;
 /// Expected round trip before one is measured.
 pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(25);
 /// A dial that has not led to an accepted hello by then is given up. Short, because a fresh attempt probes at
@@ -159,13 +177,13 @@ const _: () = {
     );
     assert!(KEEP_ALIVE.as_millis() < BULK_STALL_TIMEOUT.as_millis());
     assert!(BIDI_STREAMS_MAX >= 2 && UNI_STREAMS_MAX >= 2);
-    assert!(LANE_BYTES_MAX >= FRAME_BYTES_MAX);
+    assert!(LANE_BYTES_MAX >= LANE_BYTES_SOFT + FRAME_BYTES_MAX);
     assert!(CALLS_BYTES_MAX >= CALL_BYTES_MAX && CALL_BYTES_MAX <= u32::MAX as usize - 8);
     assert!(FRAME_BYTES_MAX <= u32::MAX as usize);
     assert!(REQUESTS_MAX >= CALLS_MAX);
     assert!(WRITE_BYTES >= OWN_CHUNK_BYTES_MIN && READ_BYTES_MAX >= TRUSTED_BYTES_MAX);
     assert!(KEEP_ALIVE.as_millis() * 2 < IDLE_TIMEOUT.as_millis());
-    assert!(WINDOW_FLOOR <= INITIAL_WINDOW);
+    assert!(FLOOR_MIN <= FIRST_CEILING && FIRST_CEILING <= FLOOR_MAX && FLOOR_MAX <= INITIAL_WINDOW);
     assert!(BACKOFF_MIN.as_millis() <= BACKOFF_MAX.as_millis());
     // Whoever dials hears what came of it, also when an older process was looked for first.
     assert!(2 * TWIN_TIMEOUT.as_millis() <= DIAL_TIMEOUT.as_millis());
@@ -174,5 +192,6 @@ const _: () = {
     assert!(REPLACED_TIMEOUT.as_millis() + REPLACED_LINGER.as_millis() < REDIAL_INTERVAL.as_millis());
     assert!(HANDSHAKES_UNVALIDATED_MAX < HANDSHAKES_MAX);
 };
-const _: () = assert!(INITIAL_WINDOW > 2 * PACKETS_PER_ACK as u64 * PACKET_BYTES_MAX as u64);
+// After one round trip, a new connection has enough packets in flight to be acknowledged without delay.
+const _: () = assert!(2 * FIRST_CEILING > (PACKETS_PER_ACK as u64 + 1) * PACKET_BYTES_MAX as u64);
 const _: () = assert!(10 * PACKET_BYTES_MAX as usize <= 65_507);

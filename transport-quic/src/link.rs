@@ -29,10 +29,11 @@ use tokio::task::JoinSet;
 
 /// Votes and beats go before everything.
 const CONTROL_PRIORITY: i32 = 20;
-/// Replication goes before new work.
+/// Appends.
 const ENTRIES_PRIORITY: i32 = 10;
-/// Calls and replies.
-const CALLS_PRIORITY: i32 = 5;
+/// Calls and replies take turns with appends. With a lower priority, a node that catches up over a slow link would
+/// receive no calls until it is done, and the other nodes would report it as down.
+const CALLS_PRIORITY: i32 = ENTRIES_PRIORITY;
 /// Long-lived streams of a link: two lanes and the calls, each way.
 const STREAMS: usize = 6;
 

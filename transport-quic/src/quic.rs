@@ -194,6 +194,10 @@ impl RaftNetwork for Open {
         }
     }
 
+    fn room_for_entries(&self, to: NodeId) -> Option<usize> {
+        self.transport.upgrade()?.room_for_entries(to)
+    }
+
     fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
         match self.transport.upgrade() {
             Some(transport) => transport.send_bulk(bulk),

@@ -546,6 +546,11 @@ impl RaftNetwork for Transport {
         }
     }
 
+    fn room_for_entries(&self, to: NodeId) -> Option<usize> {
+        let link = self.shared.peer(to)?.link()?;
+        Some(link.lane(Lane::Entries).room())
+    }
+
     fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
         bulk::send(&self.shared, &self.shared.handle, bulk)
     }
