@@ -41,6 +41,8 @@ pub enum Bug {
     OldSnapshotInstalled,
     /// Replicas at rest do not heed that a node was lost: they never wake.
     SleepsThroughLoss,
+    /// A leader sends entries again when their acknowledgement is late.
+    TimeoutResendsEntries,
     /// A node ends a replica as soon as the entry that removes it is appended.
     NodeBuriesEarly,
     /// Replicas that are added have the ids of those that were removed before.
@@ -119,7 +121,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 54] = [
+    pub const ALL: [Bug; 55] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -137,6 +139,7 @@ impl Bug {
         Bug::JointNeverLeft,
         Bug::OldSnapshotInstalled,
         Bug::SleepsThroughLoss,
+        Bug::TimeoutResendsEntries,
         Bug::NodeBuriesEarly,
         Bug::IdsUsedAgain,
         Bug::InstallMergesRows,
@@ -277,6 +280,7 @@ impl Bug {
             Bug::JointNeverLeft => Some(raft_core::testing::Bug::JointNeverLeft),
             Bug::OldSnapshotInstalled => Some(raft_core::testing::Bug::OldSnapshotInstalled),
             Bug::SleepsThroughLoss => Some(raft_core::testing::Bug::SleepsThroughLoss),
+            Bug::TimeoutResendsEntries => Some(raft_core::testing::Bug::TimeoutResendsEntries),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! What a seed lets befall single nodes besides crashes and pauses: how often lanes fill up, disks hang, orders come out of
 //! the blue, and which other options a restart may bring.
 
+use super::bandwidth::SlowLink;
 use super::bugs::Bug;
 use super::clock::{MS, Nanos};
 use super::options::{Every, Options, draw_raft};
@@ -12,6 +13,8 @@ use std::fmt;
 pub(super) struct Hazards {
     /// The lane of entries from one node to another is full.
     pub(super) full_lanes: Option<Every>,
+    /// The links to one node have little bandwidth.
+    pub(super) slow_link: Option<SlowLink>,
     /// A disk neither writes nor reads.
     pub(super) hangs: Option<Every>,
     /// In permille of hangs: the disk comes back only when all faults are over.
@@ -43,7 +46,9 @@ pub(super) struct Revised {
 impl Hazards {
     pub(super) fn draw(rng: &Rng) -> Hazards {
         let mut rng = rng.fork("hazards");
+        let mut links = rng.fork("slow link");
         Hazards {
+            slow_link: Some(SlowLink::draw(&mut links)).filter(|_| links.chance(300)),
             full_lanes: Every::draw(&mut rng, 500, (30, 300), (1, 8)),
             hangs: Every::draw(&mut rng, 400, (300, 1000), (1, 24)),
             lasting_hangs: rng.pick(&[0, 100, 300]),
@@ -59,6 +64,9 @@ impl Hazards {
     /// What shows a seeded bug happens. Where nothing is promised, none shows.
     pub(super) fn provoke(&mut self, bug: Option<Bug>) {
         self.forgets &= bug.is_none();
+        if bug.is_some_and(|bug| bug != Bug::TimeoutResendsEntries) {
+            self.slow_link = None; // it only slows the search down
+        }
         if bug == Some(Bug::GateTakesOldDisks) {
             let (gap, length) = (150 * MS, 100 * MS);
             self.old_disks = Some(Every { gap, length });
@@ -87,6 +95,9 @@ impl fmt::Display for Hazards {
         faults
             .iter()
             .try_for_each(|(name, every)| Every::show(f, name, *every))?;
+        if let Some(link) = self.slow_link {
+            write!(f, "; {link:?}")?;
+        }
         let forgets = match (self.forgets, self.old_disks) {
             (true, Some(_)) => ", and nobody remembers",
             _ => "",

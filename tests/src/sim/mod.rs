@@ -13,6 +13,7 @@
 //! checkers watch every arrow, every disk and every replica after every turn
 //! ```
 
+mod bandwidth;
 mod bugs;
 mod check;
 mod clients;

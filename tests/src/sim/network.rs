@@ -18,7 +18,11 @@ const PAST_MAX: usize = 200;
 
 /// A node's way out: collects what its workers and its disks' completions send.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Port(Arc<Mutex<Departures>>);
+pub(super) struct Port {
+    departures: Arc<Mutex<Departures>>,
+    /// The node behind a slow link, and the room for entries to it.
+    room: Arc<Mutex<Option<(NodeId, usize)>>>,
+}
 
 /// What was sent since the last look.
 #[derive(Debug, Default)]
@@ -40,14 +44,24 @@ impl Port {
         std::mem::take(&mut *self.lock())
     }
 
+    /// Limits the entries to one node in the next turn, or lifts the limit.
+    pub(super) fn set_room(&self, room: Option<(NodeId, usize)>) {
+        *self.room.lock().expect("one thread runs the world") = room;
+    }
+
     fn lock(&self) -> MutexGuard<'_, Departures> {
-        self.0.lock().expect("one thread runs the world")
+        self.departures.lock().expect("one thread runs the world")
     }
 }
 
 impl RaftNetwork for Port {
     fn send(&self, outgoing: Outgoing) {
         self.lock().frames.push(outgoing);
+    }
+
+    fn room_for_entries(&self, to: NodeId) -> Option<usize> {
+        let room = *self.room.lock().expect("one thread runs the world");
+        room.filter(|(slow, _)| *slow == to).map(|(_, bytes)| bytes)
     }
 
     fn send_bulk(&self, bulk: Bulk) -> BulkHandle {

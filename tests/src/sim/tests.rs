@@ -92,6 +92,7 @@ fn every_fault_happens(disk: DiskKind) {
         ("failed syncs", sum.sync_failures),
         ("nodes left out while the rest serves", sum.left_out),
         ("full lanes", sum.full_lanes),
+        ("slow links without room", sum.lanes_without_room),
         ("works that waited for a hung disk", sum.hung),
         ("orders out of the blue", sum.orders),
         ("nodes on an old disk", sum.disks_turned_back),
@@ -184,6 +185,7 @@ finds! {
     a_joint_membership_that_stays_leaves_its_order_unanswered: JointNeverLeft, "every request is answered once", 40;
     an_old_snapshot_breaks_i5: OldSnapshotInstalled, "I5", 400;
     a_follower_that_sleeps_through_its_leaders_death_is_missed: SleepsThroughLoss, "a group at rest serves though a node dies", 20;
+    entries_that_are_resent_after_a_timeout_are_counted: TimeoutResendsEntries, "entries are resent only after a loss", 40;
     a_replica_that_ends_too_early_is_missed: NodeBuriesEarly, "liveness after healing", 200;
     an_id_that_is_used_again_breaks_liveness: IdsUsedAgain, "liveness after healing", 120;
     a_snapshot_that_is_merged_breaks_linearizability: InstallMergesRows, "linearizability", 40;

@@ -1,6 +1,7 @@
 //! The world: nodes, disks, network and clients under one schedule. It pops the next event, lets it happen, shows the
 //! checkers what followed, and schedules what that leads to. Clients' part is in `traffic`, faults' in `trouble`.
 
+use super::bandwidth::Bandwidth;
 use super::bugs::Bug;
 use super::check::{Checkers, View};
 use super::clients::{Answered, Clients};
@@ -46,6 +47,7 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) nodes: Vec<Node>,
     pub(super) network: Network,
+    pub(super) bandwidth: Bandwidth,
     pub(super) plan: Plan,
     pub(super) clients: Clients,
     pub(super) answered: Answered,
@@ -96,6 +98,7 @@ impl World {
             time,
             schedule: Schedule::default(),
             network: Network::new(rng.fork("network"), options.network.clone()),
+            bandwidth: Bandwidth::default(),
             plan: Plan::new(rng.fork("faults"), options),
             clients: Clients::new(rng.fork("clients"), options),
             answered: Answered::default(),
@@ -247,6 +250,7 @@ impl World {
         }
         let now = self.now;
         self.past.acting = Some(place.node);
+        self.publish_room(place.node);
         let turn = self.node(place.node).turn(place.worker, now);
         self.totals.turns += 1;
         self.transcript
@@ -419,13 +423,15 @@ impl World {
                 });
             if !self.is_strange(from) {
                 self.checkers.on_sent(from, message);
+                self.count_resent(message);
             }
         }
         if self.is_held_back(from, outgoing) || self.network.is_refused(from, to) {
             return;
         }
         network::tamper(self.bug, &mut contents.messages);
-        let times = self.network.deliveries(now, from, to, lane);
+        let leaves = self.departure(from, outgoing);
+        let times = self.network.deliveries(leaves, from, to, lane);
         match times.as_slice() {
             [] => {
                 self.totals.frames_lost += 1;
@@ -477,6 +483,7 @@ impl World {
         }
         let mut parts: BTreeMap<usize, Vec<GroupMessage>> = BTreeMap::new();
         for message in messages {
+            self.note_loss_report(&message);
             let worker = self.nodes[at(to)].way(message.group, self.bug);
             parts.entry(worker).or_default().push(message);
         }
