@@ -1,7 +1,7 @@
 //! The network between the nodes of a cluster: one proxy for every ordered pair, in front of the second as the first
 //! sees it. Whoever dialed, what `from` sends to `to` passes one of the pair's two proxies.
 
-use crate::proxy::{Direction, Faults, Proxy};
+use crate::proxy::{Direction, Faults, Proxy, Tally};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -42,6 +42,11 @@ impl Links {
         self.proxies
             .values()
             .for_each(|proxy| proxy.set_both(faults.clone()));
+    }
+
+    /// Returns the sum of a figure over everything that `from` has sent to `to`.
+    pub fn count(&self, from: usize, to: usize, figure: impl Fn(&Tally) -> u64) -> u64 {
+        figure(&self.proxies[&(from, to)].counts().up) + figure(&self.proxies[&(to, from)].counts().down)
     }
 
     /// No faults any more.

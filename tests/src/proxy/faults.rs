@@ -81,6 +81,8 @@ impl Faults {
 pub struct Tally {
     /// Packets that came in.
     pub received: u64,
+    /// Bytes that came in, UDP payload only.
+    pub received_bytes: u64,
     /// Packets passed on.
     pub forwarded: u64,
     /// Bytes passed on, UDP payload only.
@@ -114,6 +116,7 @@ impl Tally {
     pub fn since(&self, earlier: &Tally) -> Tally {
         Tally {
             received: self.received - earlier.received,
+            received_bytes: self.received_bytes - earlier.received_bytes,
             forwarded: self.forwarded - earlier.forwarded,
             forwarded_bytes: self.forwarded_bytes - earlier.forwarded_bytes,
             lost: self.lost - earlier.lost,

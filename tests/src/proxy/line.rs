@@ -79,6 +79,7 @@ impl Line {
     /// A packet came in.
     pub(super) fn take(&mut self, now: Instant, packet: Packet) {
         self.tally.received += 1;
+        self.tally.received_bytes += packet.bytes.len() as u64;
         if self.faults.cut {
             self.tally.cut += 1;
             return;

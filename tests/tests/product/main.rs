@@ -31,5 +31,6 @@ mod redis_differential;
 mod redis_tools;
 mod scrub;
 mod sessions;
+mod slow_links;
 mod snapshots;
 mod splits;

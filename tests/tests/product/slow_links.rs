@@ -1,0 +1,250 @@
+//! A node that was down catches up over a slow link. The proxies count every byte that the other nodes send to it,
+//! including packet headers, heartbeats, and packets that the link drops. The sum may be at most 1.2 times the values
+//! that the node missed. `FLOTILLA_THOROUGH=1` adds larger and slower scenarios.
+
+use flotilla_tests::cluster::{Cluster, Links, Node, PATIENCE, ask, wait_until};
+use flotilla_tests::proxy::Faults;
+use std::time::{Duration, Instant};
+
+/// The position of the slow node.
+const SLOW: usize = 2;
+const MBIT: u64 = 125_000;
+
+#[derive(Clone, Copy, Debug)]
+struct Scenario {
+    ranges: usize,
+    values: usize,
+    value_bytes: usize,
+    /// The rate from each other node to the slow node.
+    bytes_per_second: u64,
+    /// The delay in each direction.
+    delay_ms: u64,
+    by_snapshot: bool,
+}
+
+const BASIC: Scenario = Scenario {
+    ranges: 1,
+    values: 60,
+    value_bytes: 100_000,
+    bytes_per_second: 10 * MBIT,
+    delay_ms: 0,
+    by_snapshot: false,
+};
+
+/// Sends a command until it succeeds.
+fn command(node: &Node, command: &redis::Cmd) {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).expect("an address");
+    let mut connection = client.get_connection().expect("a ready node takes connections");
+    wait_until("a command succeeds", || {
+        command.query::<()>(&mut connection).is_ok()
+    });
+}
+
+impl Scenario {
+    fn key(&self, number: usize) -> String {
+        format!("{:02x}:{number}", number % self.ranges * 256 / self.ranges + 1)
+    }
+
+    fn missing_bytes(&self) -> u64 {
+        (self.values * self.value_bytes) as u64
+    }
+
+    /// Starts a cluster in which the slow node is down and has missed all values.
+    fn prepare(&self) -> (Cluster, Links) {
+        let flags = |node: &mut Node| {
+            let ring = format!(
+                "--storage-ring-bytes={}MiB",
+                48 + 3 * (self.missing_bytes() >> 20)
+            );
+            node.tell(&[
+                &ring,
+                "--storage-memtable-bytes=16MiB",
+                "--limits-value-bytes-max=4MiB",
+            ]);
+            if self.by_snapshot {
+                node.tell(&["--storage-kept-log-bytes=64KiB"]);
+            }
+        };
+        let (mut cluster, links) = Cluster::start_behind_links(3, self.ranges, flags, 1);
+        // A leader that moves would discard what is in flight, and would disturb the count of elections.
+        wait_until("balancing is paused", || {
+            ask(cluster.dir.path(), &cluster.nodes[0], &["balance", "pause"])
+                .status
+                .success()
+        });
+        cluster.nodes[SLOW].stop();
+        let value = vec![b'v'; self.value_bytes];
+        for number in 0..self.values {
+            command(
+                &cluster.nodes[0],
+                redis::cmd("SET").arg(self.key(number)).arg(&value),
+            );
+        }
+        if self.by_snapshot {
+            // A planned stop writes a checkpoint, and the logs are truncated behind it.
+            for node in &mut cluster.nodes[..SLOW] {
+                node.stop();
+                node.spawn();
+            }
+            cluster.wait_ready();
+        }
+        // Every range must have a leader again before the measurement begins.
+        for range in 0..self.ranges {
+            command(
+                &cluster.nodes[0],
+                redis::cmd("SET").arg(self.key(range) + "-last").arg(1),
+            );
+        }
+        (cluster, links)
+    }
+
+    fn run(self) {
+        let (mut cluster, links) = self.prepare();
+        let late = Faults::delay(Duration::from_millis(self.delay_ms));
+        let slow = Faults {
+            bytes_per_second: Some(self.bytes_per_second),
+            ..late.clone()
+        };
+        for other in 0..SLOW {
+            links.set(other, SLOW, &slow);
+            links.set(SLOW, other, &late);
+        }
+        let sent = || {
+            (0..SLOW)
+                .map(|from| links.count(from, SLOW, |tally| tally.received_bytes))
+                .sum::<u64>()
+        };
+        let (before, begin) = (sent(), Instant::now());
+        cluster.nodes[SLOW].spawn();
+        let line_time = Duration::from_secs(self.missing_bytes() / self.bytes_per_second);
+        while !self.has_caught_up(&cluster.nodes[SLOW]) && begin.elapsed() < 4 * line_time + PATIENCE {
+            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by PATIENCE
+        }
+        let ratio = (sent() - before) as f64 / self.missing_bytes() as f64;
+        println!(
+            "{self:?}: {ratio:.3} times the missing bytes in {:.1?}",
+            begin.elapsed()
+        );
+        assert!(
+            self.has_caught_up(&cluster.nodes[SLOW]),
+            "the node does not catch up"
+        );
+        assert!(
+            (1.0..=1.2).contains(&ratio),
+            "{ratio:.3} times the missing bytes were sent"
+        );
+        let node = &cluster.nodes[SLOW];
+        assert_eq!(
+            node.metric("flotilla_raft_snapshots_installed_total") > 0.0,
+            self.by_snapshot
+        );
+        assert_eq!(
+            node.metric("flotilla_peer_reconnects_total"),
+            0.0,
+            "the slow node lost a link"
+        );
+        assert_eq!(
+            node.metric("flotilla_raft_elections_won_total"),
+            0.0,
+            "the slow node replaced a leader"
+        );
+    }
+
+    /// Returns whether the node has stored all values, from snapshots or from entries.
+    fn has_caught_up(&self, node: &Node) -> bool {
+        let missing = self.missing_bytes() as f64;
+        let installed = node.metric("flotilla_raft_snapshots_installed_total") * missing / self.ranges as f64;
+        installed + node.metric("flotilla_storage_commit_bytes_total") >= missing
+    }
+}
+
+#[test]
+fn a_node_catches_up_over_a_slow_link_with_delay() {
+    Scenario {
+        delay_ms: 100,
+        ..BASIC
+    }
+    .run();
+}
+
+#[test]
+fn many_ranges_share_a_slow_link() {
+    Scenario {
+        ranges: 32,
+        values: 128,
+        ..BASIC
+    }
+    .run();
+}
+
+#[test]
+fn snapshots_do_not_flood_a_slow_link() {
+    let scenario = Scenario {
+        ranges: 4,
+        values: 80,
+        bytes_per_second: 5 * MBIT,
+        by_snapshot: true,
+        ..BASIC
+    };
+    scenario.run();
+}
+
+#[test]
+fn large_values_are_sent_once_over_a_slow_link() {
+    Scenario {
+        values: 5,
+        value_bytes: 1_000_000,
+        bytes_per_second: 5 * MBIT,
+        ..BASIC
+    }
+    .run();
+}
+
+#[test]
+fn larger_and_slower_scenarios() {
+    let more_than_a_lane_holds = Scenario {
+        ranges: 64,
+        values: 1600,
+        bytes_per_second: 40 * MBIT,
+        ..BASIC
+    };
+    let very_slow = Scenario {
+        values: 30,
+        bytes_per_second: MBIT,
+        delay_ms: 50,
+        ..BASIC
+    };
+    let small_values = Scenario {
+        ranges: 8,
+        values: 5000,
+        value_bytes: 2000,
+        delay_ms: 100,
+        ..BASIC
+    };
+    let many_snapshots = Scenario {
+        ranges: 32,
+        values: 160,
+        delay_ms: 100,
+        by_snapshot: true,
+        ..BASIC
+    };
+    let all = [
+        Scenario {
+            ranges: 2,
+            values: 2,
+            value_bytes: 3_000_000,
+            delay_ms: 100,
+            ..BASIC
+        },
+        more_than_a_lane_holds,
+        very_slow,
+        small_values,
+        many_snapshots,
+    ];
+    let count = if std::env::var_os("FLOTILLA_THOROUGH").is_some() {
+        all.len()
+    } else {
+        1
+    };
+    all.into_iter().take(count).for_each(Scenario::run);
+}
