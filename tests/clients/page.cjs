@@ -230,6 +230,7 @@ async function few(page) {
   const stop = load('50:w', 'a0:r')
   await until('16 ranges agree with the command line', () => rangesAgree(page, 16))
   await until('so do problems and nodes', () => healthAgrees(page))
+  await until('the page says which loss is tolerated', async () => assert.match(await page.textContent('#notes'), /any one node may stop/))
   await filtersAndSorts(page)
   await heatIsWhereTheLoadIs(page)
   await requestsShow(page)

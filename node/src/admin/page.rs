@@ -158,7 +158,7 @@ fn operation(operation: &Operation) -> Value {
         "range": planned.group.0,
         "node": planned.node.0,
         "state": operation.state.to_string(),
-        "step": operation.step,
+        "step": operation.step_text(),
         "reason": planned.reason,
         "inputs": planned.inputs,
         "begun": operation.begun,

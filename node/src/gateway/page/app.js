@@ -50,6 +50,8 @@ function showHealth() {
   write($('verdict'), verdict)
   write($('pulse'), !stale ? `updated ${clock(answered)}` : answered ? `stale for ${duration(silence / 1000)}` : 'no data')
   sync($('problems'), 'li', [...new Set(stale ? [why.join(' '), ...problems] : problems)], String, write)
+  const notes = cluster ? [cluster.replicas, cluster.zones, ...cluster.notes] : []
+  sync($('notes'), 'li', [...new Set(notes.filter(Boolean))], String, write)
 }
 
 function showCounts() {
@@ -145,7 +147,8 @@ const troublesOf = (range) => Object.keys(TROUBLES).filter((name) => range.troub
 const gravity = (range) => sum(range.troubles, (name) => 256 >> Object.keys(TROUBLES).indexOf(name))
 const load = (range) => range.reads + range.writes
 const isDown = (id) => cluster.nodes.find((node) => node.id === id)?.live !== true
-const homesOf = (range) => range.homes.toSorted((a, b) => a - b)
+const replicaState = (range, id) => (isDown(id) ? 'down' : range.replicas.find(({ node }) => node === id)?.state ?? 'current')
+const replicaTone = (state) => ({ current: '', down: 'bad dead', barred: 'bad dead' })[state] ?? 'warn'
 const amount = (name, field, words) => ({
   name, kind: 'number', sign: -1, sort: (range) => range[field] ?? -1,
   cell: ({ [field]: value }) => [value === null ? null : words(value), value >= 0.05 ? '' : 'dim'],
@@ -155,8 +158,8 @@ const RANGES = [
   { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: ({ start }) => (start ? [start] : ['(start)', 'dim']) },
   { name: 'Up to', kind: 'key', hint: keysOf, cell: ({ end }) => (end === null ? ['(end)', 'dim'] : [end]) },
   { name: 'Leader', kind: 'number', sort: (range) => range.leader ?? -1, cell: (range) => [range.leader] },
-  { name: 'On nodes', hint: (range) => homesOf(range).map((id) => (isDown(id) ? `${id} (unreachable)` : id)).join(', '),
-    cell: (range) => [homesOf(range).map((id) => [id, isDown(id) ? 'bad dead' : ''])] },
+  { name: 'On nodes', hint: (range) => range.homes.map((id) => `node ${id}: ${replicaState(range, id).replace('_', ' ')}`).join('\n'),
+    cell: (range) => [range.homes.map((id) => [id, replicaTone(replicaState(range, id))])] },
   amount('Size', 'bytes', size),
   amount('Reads/s', 'reads', rate),
   amount('Writes/s', 'writes', rate),
