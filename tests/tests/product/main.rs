@@ -34,3 +34,4 @@ mod sessions;
 mod slow_links;
 mod snapshots;
 mod splits;
+mod stuck;

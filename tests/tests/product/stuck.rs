@@ -1,0 +1,136 @@
+//! Ranges that stay frozen and replicas that were removed while their node was down, with real processes.
+
+use flotilla_tests::cluster::{Cluster, ask, wait_until};
+use serde_json::Value;
+
+/// Runs a command through the node with this ID. Returns whether it succeeded, and its output.
+fn run(cluster: &Cluster, node: usize, line: &str) -> (bool, String) {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let output = ask(cluster.dir.path(), &cluster.nodes[node - 1], &words);
+    let text = [output.stdout, output.stderr].concat();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&text).into_owned(),
+    )
+}
+
+/// Repeats a command through node 1 until it succeeds.
+fn order(cluster: &Cluster, line: &str) {
+    wait_until(line, || run(cluster, 1, line).0);
+}
+
+/// Returns the items that a command prints as JSON, or none if it fails.
+fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
+    let document = serde_json::from_str::<Value>(&run(cluster, 1, &format!("{line} -o json")).1);
+    let items = document
+        .ok()
+        .and_then(|document| document["items"].as_array().cloned());
+    items.unwrap_or_default()
+}
+
+/// Returns the nodes that host a range. Range 1 is the meta group.
+fn hosts(cluster: &Cluster, range: u64) -> Vec<u64> {
+    if range == 1 {
+        let members = items(cluster, "meta members");
+        return members
+            .iter()
+            .filter_map(|member| member["node"].as_u64())
+            .collect();
+    }
+    let ranges = items(cluster, "range ls");
+    let found = ranges.iter().filter(|found| found["id"] == range);
+    let nodes = found.flat_map(|found| [&found["voters"], &found["learners"]]);
+    nodes
+        .filter_map(Value::as_array)
+        .flatten()
+        .filter_map(Value::as_u64)
+        .collect()
+}
+
+/// Moves replicas until the range is on exactly these nodes.
+fn place(cluster: &Cluster, range: u64, nodes: &[u64]) {
+    wait_until(&format!("range {range} is on {nodes:?}"), || {
+        let hosts = hosts(cluster, range);
+        let from = hosts.iter().find(|host| !nodes.contains(host));
+        let to = nodes.iter().find(|node| !hosts.contains(node));
+        if let (Some(from), Some(to)) = (from, to) {
+            run(
+                cluster,
+                1,
+                &format!("range move-replica {range} --from {from} --to {to} --wait=20s"),
+            );
+        }
+        from.is_none() && to.is_none()
+    });
+}
+
+fn connect(cluster: &Cluster, node: usize) -> redis::Connection {
+    let port = cluster.nodes[node - 1].resp_port;
+    let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
+    client.get_connection().expect("the node serves")
+}
+
+#[test]
+fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
+    let mut cluster = Cluster::start(6, 1, &[]);
+    order(&cluster, "balance pause");
+    place(&cluster, 2, &[4, 5, 6]);
+    assert!(cluster.nodes[5].stop().success());
+    place(&cluster, 2, &[1, 4, 5]);
+    // A clean stop writes a checkpoint, so the replicas that are added later never see the one on node 6 leave.
+    for at in [3, 4, 0] {
+        assert!(cluster.nodes[at].stop().success());
+        cluster.nodes[at].spawn();
+        cluster.nodes[at].wait_ready();
+    }
+    place(&cluster, 2, &[1, 2, 3]);
+    order(&cluster, "range split --at t");
+    cluster.nodes[5].spawn();
+    cluster.nodes[5].wait_ready();
+    let ranges = items(&cluster, "range ls");
+    let child = ranges[1]["id"].as_u64().expect("an ID");
+    place(&cluster, child, &[1, 2, 6]);
+    order(&cluster, "range check");
+}
+
+#[test]
+fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
+    // The leader must still lead, without its followers, when it learns of the merge.
+    let timeouts = [
+        "--raft-election-timeout-min",
+        "1500ms",
+        "--raft-election-timeout-max",
+        "2s",
+    ];
+    let mut cluster = Cluster::start(5, 2, &timeouts);
+    order(&cluster, "balance pause");
+    wait_until("the meta group has five members", || {
+        hosts(&cluster, 1).len() == 5
+    });
+    place(&cluster, 2, &[1, 4, 5]);
+    place(&cluster, 3, &[1, 2, 3]);
+    for range in 1..=3 {
+        order(
+            &cluster,
+            &format!("range transfer-leader {range} --to 1 --wait=10s"),
+        );
+    }
+    let (mut connection, key) = (connect(&cluster, 1), b"\xf0");
+    wait_until("the key is written", || {
+        redis::cmd("SET").arg(key).arg(7).exec(&mut connection).is_ok()
+    });
+    order(&cluster, "range merge 2");
+    cluster.nodes[1..3].iter_mut().for_each(|node| node.kill());
+    // On a busy machine the merge may be done before the kills, or fail before the freeze. The key must be served anyway.
+    wait_until("the merge has ended", || {
+        let (_, operations) = run(&cluster, 1, "ops ls");
+        let mut merges = operations.lines().filter(|line| line.contains("merge"));
+        merges.any(|line| line.contains("failed") || line.contains("done"))
+    });
+    // Only node 1 has the freeze in its log, so node 2 alone cannot overrule it.
+    cluster.nodes[1].spawn();
+    cluster.nodes[1].wait_ready();
+    wait_until("the range serves its key", || {
+        redis::cmd("GET").arg(key).query(&mut connection) == Ok(7)
+    });
+}
