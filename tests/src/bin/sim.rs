@@ -52,6 +52,9 @@ struct Arguments {
     /// Break something on purpose, to see the checkers fire.
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
+    /// Switch on the faults that expose a bug which leaves a range or replica stuck, without the bug.
+    #[arg(long, value_name = "BUG", value_parser = Bug::parse)]
+    faults_of: Option<Bug>,
 }
 
 fn main() -> ExitCode {
@@ -64,6 +67,7 @@ fn main() -> ExitCode {
     let settings = Settings {
         transcript: arguments.transcript,
         bug: arguments.bug,
+        faults_of: arguments.faults_of,
         calm: arguments.calm,
         disk: arguments.disk,
         unsplit: arguments.unsplit,
@@ -215,6 +219,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     }
     if let Some(placed) = arguments.placed {
         text += &format!(" --placed {placed}");
+    }
+    if let Some(bug) = arguments.faults_of {
+        text += &format!(" --faults-of {bug}");
     }
     if let Some(bug) = arguments.bug {
         text += &format!(" --bug {bug}");

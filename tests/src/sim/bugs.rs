@@ -81,6 +81,12 @@ pub enum Bug {
     FrozenRangeAnswers,
     /// A range that has its neighbour's keys says that it will never take them.
     MergeIsDenied,
+    /// A range's leader is not notified when a freeze is applied.
+    FreezeWakesNobody,
+    /// A replica without a leader asks only the members that it knows whether it was removed.
+    RemovedReplicaAsksOnlyMembers,
+    /// The state that a split made for a child stays, although the worker does not create the child.
+    UnbornChildIsKept,
     /// A node forgets to report some changes of its ranges to the meta group.
     ReportsAreForgotten,
     /// The meta group gives the same ids again.
@@ -121,7 +127,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 55] = [
+    pub const ALL: [Bug; 58] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -159,6 +165,9 @@ impl Bug {
         Bug::GatewayForgetsSplits,
         Bug::FrozenRangeAnswers,
         Bug::MergeIsDenied,
+        Bug::FreezeWakesNobody,
+        Bug::RemovedReplicaAsksOnlyMembers,
+        Bug::UnbornChildIsKept,
         Bug::ReportsAreForgotten,
         Bug::MetaForgetsGrants,
         Bug::MetaIgnoresConditions,
@@ -209,6 +218,9 @@ impl Bug {
             | Bug::GatewayForgetsSplits
             | Bug::FrozenRangeAnswers
             | Bug::MergeIsDenied
+            | Bug::FreezeWakesNobody
+            | Bug::RemovedReplicaAsksOnlyMembers
+            | Bug::UnbornChildIsKept
             | Bug::ReportsAreForgotten
             | Bug::MetaForgetsGrants
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),

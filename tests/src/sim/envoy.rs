@@ -19,11 +19,11 @@ use flotilla::ranges::merge::Merger;
 use flotilla::requests::Requests;
 use flotilla::view::View;
 use multiraft::{GroupId, NodeId, Queried, Stamp, StateMachine};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context as Polling, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -59,6 +59,10 @@ pub(super) struct Envoy {
     wishes: Vec<(Wish, Pending<Range<u64>>)>,
     /// What is under way for ranges that merge, by the right one.
     merges: BTreeMap<GroupId, Pending<(), String>>,
+    /// The ranges that have changed. As in the product, only such a change makes the leader look for a freeze.
+    changed: Arc<Due>,
+    /// The ranges to look at again at the next visit, because a merge failed or was still running.
+    unsettled: BTreeSet<GroupId>,
     /// The question which of the ranges here were merged away.
     doubts: Option<Pending<Vec<(GroupId, GroupId)>>>,
     /// Where the cluster places its replicas itself.
@@ -115,6 +119,10 @@ impl Envoy {
                 desk.due.note(group);
             }
         });
+        let (changed, woken) = (Arc::<Due>::default(), Arc::<Woken>::default());
+        if desk.news.is_none() {
+            watch_for_freezes(&desk, changed.clone(), woken.clone()); // a steward has a listener of its own
+        }
         let steward = |news| Steward::new(desk.merger.clone(), view, news, time, bug);
         Envoy {
             steward: desk.news.as_ref().map(steward),
@@ -123,7 +131,9 @@ impl Envoy {
             wishes: Vec::new(),
             merges: BTreeMap::new(),
             doubts: None,
-            woken: Arc::default(),
+            changed,
+            unsettled: BTreeSet::new(),
+            woken,
         }
     }
 
@@ -163,16 +173,26 @@ impl Envoy {
         self.wake();
     }
 
-    /// Looks after frozen ranges that are led here and that nobody merges, and after those that may have been merged away.
-    fn tend(&mut self) {
-        let view = self.desk.view.clone();
-        for right in view.led_here() {
-            if let (Some(into), None) = (view.frozen(right), &self.steward) {
+    /// Resumes the merges of the changed ranges that are frozen and led here.
+    fn resume_merges(&mut self) {
+        while let Some(right) = self.changed.take_one() {
+            let view = &self.desk.view;
+            if self.merges.contains_key(&right) {
+                self.unsettled.insert(right);
+            } else if let (Some(into), Some(_)) = (view.frozen(right), view.leads(right)) {
                 let merger = self.desk.merger.clone();
                 self.begin(right, async move { merger.resume(right, into).await });
             }
         }
-        let mut doubtful = view.doubtful();
+    }
+
+    /// Retries the merges that failed, and asks the meta group about ranges that may have been merged away.
+    fn tend(&mut self) {
+        for group in std::mem::take(&mut self.unsettled) {
+            self.changed.note(group);
+        }
+        self.resume_merges();
+        let mut doubtful = self.desk.view.doubtful();
         doubtful.retain(|group| *group != GroupId::META);
         if self.doubts.is_none() && !doubtful.is_empty() {
             let client = self.desk.client.clone();
@@ -183,6 +203,7 @@ impl Envoy {
 
     /// Goes on with merges: how those ended that did.
     fn go_on_merging(&mut self, polling: &mut Polling<'_>) -> Vec<(GroupId, Result<(), String>)> {
+        self.resume_merges();
         let mut ended = Vec::new();
         self.merges
             .retain(|group, merge| match merge.as_mut().poll(polling) {
@@ -192,6 +213,8 @@ impl Envoy {
                     false
                 }
             });
+        let failed = ended.iter().filter(|(_, how)| how.is_err());
+        self.unsettled.extend(failed.map(|(group, _)| *group));
         ended
     }
 
@@ -280,6 +303,24 @@ impl Desk {
     }
 }
 
+/// Notes a frozen range in `changed`, and wakes the envoy, whenever the view notifies its listeners of that range.
+fn watch_for_freezes(desk: &Arc<Desk>, changed: Arc<Due>, woken: Arc<Woken>) {
+    let (listening, frozen) = (Arc::downgrade(desk), Mutex::new(BTreeSet::new()));
+    desk.view.tell(move |group, _| {
+        let Some(desk) = listening.upgrade() else { return };
+        let mut frozen = frozen.lock().expect("one thread runs the world");
+        if desk.view.frozen(group).is_none() {
+            frozen.remove(&group);
+            return;
+        }
+        let is_new = frozen.insert(group);
+        if !is_new || desk.bug != Some(Bug::FreezeWakesNobody) {
+            changed.note(group);
+            woken.wake_by_ref();
+        }
+    });
+}
+
 fn member(node: NodeId) -> Member {
     Member::expected(node, "nowhere:1")
 }
@@ -302,8 +343,9 @@ impl World {
         let (now, merges) = (self.now, self.merges);
         let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
         // The product reads a map that has changed now and then. Here that waits for the end, so that routes are as old as can be.
-        let follows = !is_busy && merges && self.unmerged().is_some();
-        if self.is_placed {
+        let is_waited_for = || merges && self.unmerged().is_some() || self.removed_replica().is_some();
+        let follows = !is_busy && self.options.has_meta() && is_waited_for();
+        if self.is_placed || self.members.absence.has_begun() && self.node(node).router.is_some() {
             self.gossip(node);
         }
         let node_now = self.node(node);

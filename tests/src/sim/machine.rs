@@ -10,7 +10,8 @@ use super::rng::fold;
 use bytes::Bytes;
 use flotilla::descriptor::RangeDescriptor;
 use multiraft::{
-    CutId, Entry, EntryId, GroupId, Instant, Membership, Payload, Queried, SplitChild, Stamp, StateMachine,
+    CutId, Entry, EntryId, GroupId, Instant, Membership, NodeId, Payload, Queried, ReplicaId, SplitChild,
+    Stamp, StateMachine,
 };
 use std::collections::BTreeMap;
 use std::fmt;
@@ -261,6 +262,14 @@ impl StateMachine for Machine {
 
     fn split_off(&mut self) -> Vec<SplitChild> {
         self.lock().split_off()
+    }
+
+    fn discard_child(&mut self, child: GroupId) {
+        self.lock().discard_child(child);
+    }
+
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        self.lock().possible_hosts(group, replica)
     }
 
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {

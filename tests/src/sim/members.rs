@@ -1,6 +1,7 @@
 //! The world's part that changes memberships: what each group's is, as far as anyone applied it; orders that change
 //! it at random. Nodes make the replicas that are added, and end those that are removed, by themselves.
 
+use super::absence::Absence;
 use super::faults::Fault;
 use super::machine::Applied;
 use super::rng::Rng;
@@ -24,6 +25,9 @@ pub(super) struct Members {
     over: BTreeMap<GroupId, bool>,
     /// Orders that somebody may still answer.
     orders: BTreeMap<u64, (NodeId, Fault)>,
+    pub(super) absence: Absence,
+    /// A node that has not applied a split, and the child from which it is to be removed.
+    pub(super) straggler: Option<(NodeId, GroupId)>,
 }
 
 impl Members {
@@ -34,6 +38,8 @@ impl Members {
             newest: BTreeMap::new(),
             over: BTreeMap::new(),
             orders: BTreeMap::new(),
+            absence: Absence::default(),
+            straggler: None,
         }
     }
 
@@ -117,13 +123,16 @@ pub(super) struct Wish {
 }
 
 /// Until a newcomer has an id.
-fn unnamed(node: NodeId) -> ReplicaId {
+pub(super) fn unnamed(node: NodeId) -> ReplicaId {
     ReplicaId(u64::MAX - node.0)
 }
 
 impl World {
     /// Orders some group's leader to change its membership in some way; now and then somebody who does not lead.
     pub(super) fn change(&mut self) {
+        if self.remove_straggler() || self.advance_absence() {
+            return;
+        }
         let group = self.plan.rng().pick(&self.members.groups());
         let stray = self.plan.node();
         let is_stray = self.plan.rng().chance(50);
@@ -135,6 +144,11 @@ impl World {
         let status = self.node(node).seats[worker].worker.status(group);
         let Some(status) = status else { return };
         let changes = self.draw_changes(group, &status.membership);
+        self.request_change(node, group, changes);
+    }
+
+    /// Orders `node` to make the changes, after it has fetched IDs for the new replicas if the cluster has a meta group.
+    pub(super) fn request_change(&mut self, node: NodeId, group: GroupId, changes: Vec<MemberChange>) {
         if changes.is_empty() || !self.node(node).is_up() {
             return;
         }

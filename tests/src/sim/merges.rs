@@ -2,13 +2,17 @@
 //! over its own routing; whoever leads a frozen range that nobody merges gives it up; and each node ends its replicas of ranges that were
 //! merged away.
 
+use super::faults::Fault;
 use super::machine::Merging;
 use super::trouble::at;
 use super::world::World;
+use flotilla::merge::Merge;
 use multiraft::{Control, EntryId, Event, GroupId, NodeId, ReplicaId};
 
 /// In permille of merges: other ranges lie between the two, as if somebody had not heard of a split.
 const STRAY: u64 = 50;
+/// In permille of merges: only the freeze arrives, late, from a leader that has given the merge up.
+const LATE: u64 = 100;
 
 impl World {
     /// Has the leader of some range merge it into its left neighbour.
@@ -16,7 +20,8 @@ impl World {
         let groups = self.members.groups().into_iter();
         let groups: Vec<GroupId> = groups.filter(|group| *group != GroupId::META).collect();
         let right = self.plan.rng().pick(&groups);
-        if self.is_placed {
+        let is_late = self.rng.fork("late freeze").chance(LATE);
+        if self.is_placed && !is_late {
             return self.order_merge(right); // as an operation
         }
         let start = self.checkers.range(right).start.clone();
@@ -28,6 +33,9 @@ impl World {
         let (Some(into), Some(node)) = (left, self.leader(right)) else {
             return;
         };
+        if is_late {
+            return self.freeze_late(node, right, into);
+        }
         let now = self.now;
         let leader = self.node(node);
         if let Some(router) = &mut leader.router
@@ -40,6 +48,28 @@ impl World {
                 });
             self.route(node);
         }
+    }
+
+    /// Proposes a freeze that no merge follows. The range's leader must notice it and thaw the range.
+    fn freeze_late(&mut self, node: NodeId, group: GroupId, into: GroupId) {
+        let number = self.order(node, Fault::Merge);
+        self.transcript
+            .note(self.now, "late freeze", &[node.0, group.0], || {
+                format!("{node} gets a late freeze of {group} into {into}, order {number}")
+            });
+        let freeze = Merge::Freeze {
+            generation: self.checkers.range(group).generation,
+            into: into.0,
+        };
+        let order = Event::Propose {
+            group,
+            payload: freeze.encode(),
+            ticket: self.ticket(number),
+        };
+        let worker = self.node(node).home(group);
+        self.node(node).seats[worker].sender.push(order);
+        self.collect_answers();
+        self.wake(node, worker);
     }
 
     /// A node applied a step of a merge, perhaps before all others.

@@ -13,6 +13,7 @@
 //! checkers watch every arrow, every disk and every replica after every turn
 //! ```
 
+mod absence;
 mod bandwidth;
 mod bugs;
 mod check;
@@ -65,6 +66,8 @@ pub struct Settings {
     pub transcript: bool,
     /// Break something on purpose.
     pub bug: Option<Bug>,
+    /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck.
+    pub faults_of: Option<Bug>,
     /// Leave the faults out.
     pub calm: bool,
     /// None: the seed decides.
@@ -98,6 +101,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
         options.merges = None;
     }
     options.hazards.provoke(settings.bug);
+    options.provoke_stuck(settings.bug.or(settings.faults_of));
     options.lie_on(settings.disk_kind(options.disk.kind));
     let is_placed = settings.bug.map(Bug::needs_placement).or(settings.placed);
     options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));

@@ -48,6 +48,8 @@ pub(super) struct Product {
     /// As last looked at, with their bytes.
     ranges: BTreeMap<GroupId, (Bytes, Arc<RangeDescriptor>)>,
     news: Vec<Step>,
+    /// The children that were split off in this turn and have not been opened.
+    unopened: Vec<GroupId>,
     /// What frozen ranges still say, if that is what is broken.
     said: BTreeMap<(GroupId, Bytes), Queried>,
     bug: Option<Bug>,
@@ -76,6 +78,7 @@ impl Product {
             view: view.clone(),
             ranges: BTreeMap::new(),
             news: Vec::new(),
+            unopened: Vec::new(),
             said: BTreeMap::new(),
             bug,
         }
@@ -282,7 +285,14 @@ impl StateMachine for Product {
     fn split_off(&mut self) -> Vec<SplitChild> {
         let mut born = self.machine.split_off();
         born.iter_mut().for_each(|child| self.spoil_child(child));
+        self.unopened.extend(born.iter().map(|child| child.group));
         born
+    }
+
+    fn discard_child(&mut self, child: GroupId) {
+        if self.bug != Some(Bug::UnbornChildIsKept) {
+            self.machine.discard_child(child);
+        }
     }
 
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
@@ -297,6 +307,13 @@ impl StateMachine for Product {
     }
 
     fn tell_time(&mut self, now: Instant) {
+        // The store would notice this only if a checkpoint began in the next few turns.
+        for child in std::mem::take(&mut self.unopened) {
+            assert!(
+                self.all_rows(child).is_empty(),
+                "{child} has a state and no replica"
+            );
+        }
         self.machine.tell_time(now);
     }
 
@@ -327,6 +344,13 @@ impl StateMachine for Product {
         self.machine.may_bury(group)
     }
 
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        match self.bug {
+            Some(Bug::RemovedReplicaAsksOnlyMembers) => Vec::new(),
+            _ => self.machine.possible_hosts(group, replica),
+        }
+    }
+
     fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {
         self.machine.fits(group, descriptor)
     }
@@ -341,6 +365,7 @@ impl StateMachine for Product {
     }
 
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
+        self.unopened.retain(|child| *child != group);
         self.machine.open(group, descriptor, applied);
         let state = self.state(group, applied);
         self.news.push(Step::Opened(state));

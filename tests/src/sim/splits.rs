@@ -1,6 +1,7 @@
 //! The world's part that splits ranges: orders at random, as an operator gives them, and what becomes of them.
 
 use super::bugs::Bug;
+use super::clock::{MS, Nanos};
 use super::faults::Fault;
 use super::keys;
 use super::world::World;
@@ -8,7 +9,12 @@ use bytes::Bytes;
 use flotilla::descriptor::RangeDescriptor;
 use flotilla::kv::Slice;
 use flotilla::split::{Answer, Part, Split};
-use multiraft::{Event, GroupId, NodeId};
+use multiraft::{Event, GroupId, MemberChange, NodeId};
+
+/// In permille of splits, where members change: a follower is paused before it applies the split, and is removed from the
+/// child meanwhile.
+const STRAGGLERS: u64 = 200;
+const STRAGGLER_PAUSE: Nanos = 400 * MS;
 
 /// The answer to an order says that the range was split.
 pub(super) fn is_done(answer: &Bytes) -> bool {
@@ -83,8 +89,48 @@ impl World {
                 let groups: Vec<GroupId> = ranges.iter().map(|range| range.group).collect();
                 format!("{node} has split a range into {groups:?}")
             });
+        if self.leader(ranges[0].group) == Some(node) && self.leader(ranges[1].group).is_none() {
+            self.pause_straggler(node, &ranges[1]);
+        }
         for range in &ranges[1..] {
             self.members.on_announced(range.group, range.membership());
         }
+    }
+
+    /// Sometimes pauses a node of `child` other than `first`, the leader that has just applied the split.
+    fn pause_straggler(&mut self, first: NodeId, child: &RangeDescriptor) {
+        let mut rng = self.rng.fork("straggler");
+        let is_drawn = self.bug.is_none() && rng.chance(STRAGGLERS);
+        let is_wanted = is_drawn || self.bug == Some(Bug::UnbornChildIsKept);
+        let others: Vec<NodeId> = child
+            .replicas
+            .values()
+            .copied()
+            .filter(|node| *node != first)
+            .collect();
+        if is_wanted && self.options.changes.is_some() && others.len() >= 2 {
+            let node = rng.pick(&others);
+            self.node(node).paused_until = self.now + STRAGGLER_PAUSE;
+            self.members.straggler = Some((node, child.group));
+        }
+    }
+
+    /// Removes the paused node from the child, so that it learns of the split and of the removal together. Returns `false`
+    /// if there is no such node, or the child has no leader yet.
+    pub(super) fn remove_straggler(&mut self) -> bool {
+        let Some((node, child)) = self.members.straggler else {
+            return false;
+        };
+        let Some(leader) = self.leader(child) else {
+            return false;
+        };
+        self.members.straggler = None;
+        let replicas = self.members.latest(child).1.nodes.iter();
+        let replicas = replicas.filter(|(_, home)| **home == node);
+        let changes = replicas
+            .map(|(replica, _)| MemberChange::Remove(*replica))
+            .collect();
+        self.request_change(leader, child, changes);
+        true
     }
 }

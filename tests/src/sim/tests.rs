@@ -139,6 +139,23 @@ fn replicas_move_and_nodes_die_and_leave_where_the_cluster_places_them_itself() 
     assert_eq!(run(1, &settings).hash, run(1, &settings).hash);
 }
 
+#[test]
+fn nothing_stays_stuck_where_groups_move_away_from_an_absent_node() {
+    let settings = Settings {
+        faults_of: Some(Bug::RemovedReplicaAsksOnlyMembers),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    let mut absences = 0;
+    for seed in 1..=20 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        absences += report.totals.absences;
+    }
+    assert!(absences > 0);
+}
+
 /// Runs seeds with a broken part until `checker` complains; other checkers may be faster in some runs.
 fn finds(bug: Bug, checker: &str, seeds_max: u64) {
     let settings = Settings {
@@ -205,6 +222,9 @@ finds! {
     a_client_that_is_not_told_of_splits_breaks_liveness: GatewayForgetsSplits, "makes progress", 40;
     a_frozen_range_that_answers_breaks_linearizability: FrozenRangeAnswers, "linearizability", 40;
     a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
+    a_freeze_that_wakes_nobody_leaves_its_range_frozen: FreezeWakesNobody, "is frozen for", 60;
+    a_removed_replica_that_asks_only_its_members_remains: RemovedReplicaAsksOnlyMembers, "keeps a removed replica", 30;
+    a_childs_state_without_a_replica_is_seen: UnbornChildIsKept, "has a state and no replica", 60;
     a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
     an_id_that_is_granted_twice_is_seen: MetaForgetsGrants, "ids are used once", 40;
     orders_without_their_conditions_do_harm_together: MetaIgnoresConditions, "simultaneous orders", 40;

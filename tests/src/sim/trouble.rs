@@ -428,7 +428,7 @@ impl World {
         let carried = if self.is_placed { self.streams.moved } else { 0 };
         match missing {
             Some((moved, text)) if now - moved.max(carried) > self.options.recovery_max() => {
-                self.checkers.fail(name, text);
+                self.fail_liveness(name, text);
             }
             Some((_, text)) if now - since > LONGEST * self.options.recovery_max() => {
                 self.unfinished = Some(format!("{text}, though it comes nearer all the time"));
