@@ -72,24 +72,30 @@ fn connect(cluster: &Cluster, node: usize) -> redis::Connection {
 
 #[test]
 fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
-    let mut cluster = Cluster::start(6, 1, &[]);
+    let mut cluster = Cluster::start(6, 1, &["--storage-memtable-bytes", "1MiB"]);
     order(&cluster, "balance pause");
-    place(&cluster, 2, &[4, 5, 6]);
-    assert!(cluster.nodes[5].stop().success());
-    place(&cluster, 2, &[1, 4, 5]);
-    // A clean stop writes a checkpoint, so the replicas that are added later never see the one on node 6 leave.
-    for at in [3, 4, 0] {
-        assert!(cluster.nodes[at].stop().success());
-        cluster.nodes[at].spawn();
-        cluster.nodes[at].wait_ready();
-    }
     place(&cluster, 2, &[1, 2, 3]);
+    assert!(cluster.nodes[2].stop().success());
+    place(&cluster, 2, &[1, 2, 4]);
+    // These writes cause checkpoints, so the replicas that are added later never see the one on node 3 leave.
+    let (mut connection, value) = (connect(&cluster, 1), vec![0_u8; 500_000]);
+    for key in 0..12 {
+        wait_until("the key is written", || {
+            redis::cmd("SET")
+                .arg(key)
+                .arg(&value)
+                .exec(&mut connection)
+                .is_ok()
+        });
+    }
+    place(&cluster, 2, &[4, 5, 6]);
+    order(&cluster, "range transfer-leader 2 --to 5 --wait=10s");
     order(&cluster, "range split --at t");
-    cluster.nodes[5].spawn();
-    cluster.nodes[5].wait_ready();
+    cluster.nodes[2].spawn();
+    cluster.nodes[2].wait_ready();
     let ranges = items(&cluster, "range ls");
     let child = ranges[1]["id"].as_u64().expect("an ID");
-    place(&cluster, child, &[1, 2, 6]);
+    place(&cluster, child, &[3, 4, 5]);
     order(&cluster, "range check");
 }
 
@@ -100,7 +106,7 @@ fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
         "--raft-election-timeout-min",
         "1500ms",
         "--raft-election-timeout-max",
-        "2s",
+        "2250ms",
     ];
     let mut cluster = Cluster::start(5, 2, &timeouts);
     order(&cluster, "balance pause");
@@ -127,10 +133,31 @@ fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
         let mut merges = operations.lines().filter(|line| line.contains("merge"));
         merges.any(|line| line.contains("failed") || line.contains("done"))
     });
-    // Only node 1 has the freeze in its log, so node 2 alone cannot overrule it.
-    cluster.nodes[1].spawn();
-    cluster.nodes[1].wait_ready();
+    if run(&cluster, 1, "ops ls -o wide")
+        .1
+        .contains("range 3 did not answer")
+    {
+        freeze_without_left_range(&mut cluster, key);
+    } else {
+        cluster.nodes[1].spawn();
+    }
     wait_until("the range serves its key", || {
         redis::cmd("GET").arg(key).query(&mut connection) == Ok(7)
     });
+}
+
+/// Lets range 3 commit its freeze while range 2 has no majority, checks how that is reported, and restores the majority.
+fn freeze_without_left_range(cluster: &mut Cluster, key: &[u8]) {
+    cluster.nodes[3..].iter_mut().for_each(|node| node.kill());
+    // Only node 1 has the freeze in its log, and node 2 alone cannot overrule it.
+    cluster.nodes[1].spawn();
+    wait_until("`range show` reports the freeze", || {
+        run(cluster, 1, "range show 3 --timeout 1s")
+            .1
+            .contains("into range 2, since")
+    });
+    let read = redis::cmd("GET").arg(key).query::<u64>(&mut connect(cluster, 1));
+    let error = read.expect_err("the range is frozen").to_string();
+    assert!(error.contains("frozen"), "{error}");
+    cluster.nodes[3].spawn();
 }
