@@ -20,7 +20,6 @@ use crate::apply::{Audits, Load, Loads};
 use crate::audit::Verdict;
 use crate::balance::gather::Gatherer;
 use crate::cluster::clocks::Clocks;
-use crate::cluster::clocks::wall_clock;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
 use crate::descriptor::RangeDescriptor;
@@ -137,7 +136,7 @@ impl Overview {
 
 impl Admin for Overview {
     fn clock(&self) -> u64 {
-        wall_clock()
+        self.clocks.time()
     }
 
     fn status(&self) -> Status {

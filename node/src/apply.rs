@@ -4,11 +4,12 @@
 
 use crate::audit::Audit;
 use crate::descriptor::RangeDescriptor;
+use crate::kv::clock_repair::Repairs;
 use crate::kv::{self, Outlook, Span};
 use crate::merge::steps::Frozen;
 use crate::merge::{self, is_merge};
 use crate::metrics::Metrics;
-use crate::pace::{Pace, WallClock};
+use crate::pace::{Pace, WallClock, shown_ahead};
 use crate::stages::WriteTrace;
 use crate::view::View;
 use batch::Batch;
@@ -21,7 +22,7 @@ use multiraft::{
 };
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store_redb::WorkerState;
 
@@ -29,6 +30,7 @@ mod audits;
 #[cfg(test)]
 mod audits_tests;
 mod batch;
+mod clock_repairs;
 mod loads;
 mod merges;
 #[cfg(test)]
@@ -80,6 +82,8 @@ struct Local {
     clock: Stamp,
     expiry: Arc<AtomicU64>,
     pace: Arc<Mutex<Pace>>,
+    repairs: Repairs,
+    is_repairing: Arc<AtomicBool>,
     load: Arc<Counted>,
     /// Of a key with its value, on average.
     row_bytes: u64,
@@ -103,6 +107,8 @@ pub struct Expiries {
 #[derive(Clone)]
 struct Timed {
     next: Arc<AtomicU64>,
+    /// Whether a repair of the group's clock is unfinished.
+    is_repairing: Arc<AtomicBool>,
     pace: Arc<Mutex<Pace>>,
 }
 
@@ -110,11 +116,11 @@ struct Timed {
 const NEVER: u64 = u64::MAX;
 
 impl Expiries {
-    /// From now on the node's clock goes at the speed of real time, whatever the system's is set to. Of three `nodes`
-    /// or more, the others may know that it is wrong.
-    pub fn begin(clock: HostClock, nodes: usize) -> Arc<Expiries> {
+    /// Starts the node's clock, which runs at the speed of real time from now on. In a cluster of several `nodes` it
+    /// is doubtful until `pace/confirmation.rs` has compared it with the others.
+    pub fn begin(clock: &impl Clock, nodes: usize) -> Arc<Expiries> {
         let expiries = Expiries::default();
-        if nodes > 2 {
+        if nodes > 1 {
             expiries.wall.doubt();
         }
         expiries.wall.ahead(clock.now(), clock.stamp());
@@ -127,14 +133,26 @@ impl Expiries {
         self.wall.time(now, clock.stamp()).0
     }
 
-    /// Whether requests to the group can be served by the right time. Only in the first seconds of a process they cannot.
-    pub fn is_time_known(&self, group: GroupId, clock: HostClock) -> bool {
-        if !self.wall.is_doubtful() {
-            return true;
-        }
-        let timed = self.of(group);
-        let ahead = self.wall.ahead(clock.now(), clock.stamp());
-        timed.next.load(Ordering::Relaxed) == NEVER || !lock(&timed.pace).is_unknown((ahead, &self.wall))
+    /// Returns how far the time that this node would give the group as its leader is ahead of the node's own time.
+    pub fn range_ahead_ms(&self, group: GroupId, now: Instant, shown: Stamp) -> i64 {
+        let (timed, ahead) = (self.of(group), self.wall.ahead(now, shown));
+        let is_free = timed.next.load(Ordering::Relaxed) == NEVER;
+        // On a copy, because no stamp is given.
+        let time = { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), is_free);
+        shown_ahead(now, time) - ahead
+    }
+
+    /// Returns `true` while a repair of the group's clock is unfinished.
+    pub fn is_repairing(&self, group: GroupId) -> bool {
+        self.of(group).is_repairing.load(Ordering::Relaxed)
+    }
+
+    /// Returns the median of the clocks of this node's groups, as an offset from the monotonic clock.
+    pub fn median_clock(&self, now: Instant) -> Option<i64> {
+        let groups = lock(&self.groups);
+        let mut clocks: Vec<Stamp> = groups.values().map(|timed| lock(&timed.pace).clock()).collect();
+        clocks.sort_unstable();
+        clocks.get(clocks.len() / 2).map(|clock| shown_ahead(now, *clock))
     }
 
     /// Groups in which a key may have expired, if they are led here, while the system's wall clock shows `shown`.
@@ -153,6 +171,7 @@ impl Expiries {
     fn of(&self, group: GroupId) -> Timed {
         let new = || Timed {
             next: Arc::new(AtomicU64::new(NEVER)),
+            is_repairing: Arc::default(),
             pace: Arc::new(Mutex::new(Pace::new(Stamp(0), Instant(0)))),
         };
         lock(&self.groups).entry(group).or_insert_with(new).clone()
@@ -179,10 +198,9 @@ impl Machine {
             wall_ahead: None,
         }
     }
-}
 
-impl StateMachine for Machine {
-    fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+    /// Applies entries whose stamps are plain times, and none of which repairs the clock.
+    fn apply_entries(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let since = std::time::Instant::now();
         let local = self
             .groups
@@ -227,6 +245,12 @@ impl StateMachine for Machine {
         let applied = &self.watch.metrics.raft.applied_entries;
         applied.inc_by(entries.len() as u64);
     }
+}
+
+impl StateMachine for Machine {
+    fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        self.apply_stamped(group, entries, answers);
+    }
 
     fn split_off(&mut self) -> Vec<SplitChild> {
         std::mem::take(&mut self.born)
@@ -249,14 +273,15 @@ impl StateMachine for Machine {
         };
         if is_merge(query) && group != GroupId::META {
             return Queried::Answer(local.export(&rows, query));
-        } else if local.frozen.is_some() {
+        } else if local.frozen.is_some() || local.repairs.is_unfinished() {
             return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
         }
-        batch::evaluate(group, &rows, query, stamp, local.range.span())
+        batch::evaluate(group, &rows, query, local.repairs.time(stamp), local.range.span())
     }
 
     fn clock(&self, group: GroupId) -> Stamp {
-        self.groups.get(&group).map_or(Stamp(0), |local| local.clock)
+        let local = self.groups.get(&group);
+        local.map_or(Stamp(0), |local| local.repairs.stamp(local.clock))
     }
 
     fn tell_time(&mut self, now: Instant) {
@@ -266,13 +291,18 @@ impl StateMachine for Machine {
 
     fn stamp(&mut self, group: GroupId, wall: Stamp) -> Stamp {
         let (now, clock) = (self.now, &self.watch.expiries.wall);
+        let Some(local) = self.groups.get(&group) else {
+            return wall;
+        };
+        if clock.is_doubtful() {
+            return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
+        }
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
-        let local = self.groups.get(&group);
-        local.map_or(wall, |local| {
-            // A frozen range may have deadlines, though none is due.
-            let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
-            lock(&local.pace).stamp(now, (ahead, clock), is_free)
-        })
+        // A frozen range may have deadlines, though none is due.
+        let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
+        local
+            .repairs
+            .stamp(lock(&local.pace).stamp(now, (ahead, clock), is_free))
     }
 
     fn freeze(&mut self, cut: CutId) {
@@ -317,7 +347,13 @@ impl StateMachine for Machine {
             group,
         };
         let (barred, frozen) = (audits::load_barred(&rows), Frozen::load(&rows));
-        let Timed { next: expiry, pace } = self.watch.expiries.of(group);
+        let Timed {
+            next: expiry,
+            is_repairing,
+            pace,
+        } = self.watch.expiries.of(group);
+        let repairs = Repairs::load(&rows);
+        is_repairing.store(repairs.is_unfinished(), Ordering::Relaxed);
         let clock = kv::clock(&rows);
         lock(&pace).open(clock, self.now);
         let mut local = Local {
@@ -325,6 +361,8 @@ impl StateMachine for Machine {
             clock,
             expiry,
             pace,
+            repairs,
+            is_repairing,
             load: self.watch.loads.of(group),
             row_bytes: 0,
             audit: None,
@@ -439,7 +477,10 @@ impl Local {
     }
 
     fn publish(&mut self, outlook: Outlook) {
-        let next = outlook.next_expiry.unwrap_or(NEVER);
+        let next = match self.repairs.is_unfinished() {
+            true => 0, // due at once, so that the leader proposes the next step
+            false => outlook.next_expiry.unwrap_or(NEVER),
+        };
         self.expiry.store(next, Ordering::Relaxed);
         self.load.weighs(outlook.bytes);
         self.row_bytes = outlook.row_bytes;

@@ -11,6 +11,7 @@ pub(crate) mod gossip;
 pub(crate) mod heartbeats;
 pub(crate) mod join;
 pub(crate) mod placement;
+pub(crate) mod range_clocks;
 pub(crate) mod usage;
 
 use multiraft::NodeId;

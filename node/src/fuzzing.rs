@@ -3,10 +3,11 @@
 
 use crate::descriptor::RangeDescriptor;
 use crate::kv::answer::Page;
+use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::record::Record;
 use crate::kv::{
     Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure, Lifetime,
-    Look, Mark, Operation, Query, Scan, Slice, Step, Watched, evaluate,
+    Look, Mark, Operation, Query, Scan, Slice, Span, Step, Watched, evaluate,
 };
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Queried, ReplicaId, Stamp};
@@ -49,6 +50,27 @@ pub fn apply(data: &[u8]) -> bool {
         })
         .collect();
     answers[0] != Answer::Failed(Failure::Undecodable)
+}
+
+/// A repair of a range's clock, applied to a state with a few keys.
+pub fn clock_repair(data: &[u8]) -> bool {
+    let Some(repair) = Repair::decode(data) else {
+        return false;
+    };
+    assert_eq!(Repair::decode(&repair.encode()), Some(repair));
+    let (mut rows, mut repairs) = (rows(), Repairs::default());
+    if let Some(time) = repairs.begin((&mut rows, Span::ALL), Stamp(1_000), repair) {
+        assert_eq!((crate::kv::clock(&rows), Repairs::load(&rows)), (time, repairs));
+    }
+    true
+}
+
+/// Repairs that set a clock back and forward.
+pub fn clock_repair_seeds() -> Vec<Vec<u8>> {
+    let seed = |(shift_ms, time)| Repair { shift_ms, time }.encode().to_vec();
+    [(-600, 400), (1_700_000_000_000, 1_700_000_001_000)]
+        .map(seed)
+        .into()
 }
 
 /// A query, evaluated on a state with a few keys.

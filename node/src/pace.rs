@@ -10,7 +10,11 @@
 //! be old, or the clock of the leader before was wrong. The clocks of the other nodes, which it knows (`cluster/clocks.rs`), tell
 //! which.
 //!
+//! After a start, no group's time jumps to the node's clock before other nodes have confirmed it (`pace/confirmation.rs`).
+//!
 //! All times are milliseconds, and a clock is known by how far it is ahead of the host's monotonic one.
+
+pub mod confirmation;
 
 use multiraft::{Instant, NodeId, Stamp};
 use std::collections::BTreeMap;
@@ -25,9 +29,6 @@ const LATE_MAX: i64 = 1000;
 const ERROR_MAX: i64 = 250;
 /// A time that is further behind is set right at once: clients that repeat their writes bear less than a day.
 const BEHIND_MAX: i64 = 20 * 3_600_000;
-
-/// A process that just began, and whose clock is further ahead of a group's time, waits for the others' clocks before it serves the group.
-const DOUBTED: i64 = 5 * 60_000;
 
 /// A clock that goes at the speed of the monotonic one, but for what it must be corrected by.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +65,7 @@ fn signed(stamp: Stamp) -> i64 {
 #[derive(Debug, Default)]
 pub struct WallClock {
     known: Mutex<Known>,
-    /// Others will tell soon whether this one is right.
+    /// Whether the node still waits for the clocks of other nodes.
     is_doubtful: AtomicBool,
 }
 
@@ -75,20 +76,19 @@ struct Known {
 }
 
 impl WallClock {
-    /// The process begins, and other nodes may know better what time it is: until they were asked, a group's time goes on from where
-    /// it was when the process before ended.
+    /// Marks the clock as unconfirmed. A process does this when it starts.
     pub fn doubt(&self) {
-        self.is_doubtful.store(true, Ordering::Relaxed);
+        self.is_doubtful.store(true, Ordering::Release);
     }
 
-    /// They were asked.
+    /// Marks the clock as usable. The caller has corrected it first, if necessary.
     pub fn trust(&self) {
-        self.is_doubtful.store(false, Ordering::Relaxed);
+        self.is_doubtful.store(false, Ordering::Release);
     }
 
-    /// The others were not asked yet.
+    /// Returns `true` while the clock must not be used for a group's time. Call this before reading the clock.
     pub fn is_doubtful(&self) -> bool {
-        self.is_doubtful.load(Ordering::Relaxed)
+        self.is_doubtful.load(Ordering::Acquire)
     }
 
     /// How far it is ahead of the monotonic clock, which says `now`, while the system's wall clock shows `shown`.
@@ -233,20 +233,22 @@ impl Pace {
         self.heard = Some(heard);
     }
 
-    /// Whether nobody can say yet what time it is for the group: it is behind this node's clock, which may be wrong. What was written by
-    /// either time could end at once, or come back, when the other one is right.
-    pub fn is_unknown(&self, (ours, wall): (i64, &WallClock)) -> bool {
-        wall.is_doubtful() && !self.is_own && ours - self.time.ahead > DOUBTED
+    /// Returns the largest stamp that was applied.
+    pub fn clock(&self) -> Stamp {
+        Stamp(self.clock.max(0).unsigned_abs())
+    }
+
+    /// Returns the stamp that this node gives while its clock is doubtful. The time continues from the log, and the
+    /// node's clock has no influence. Requests are normally held then, but one may arrive just as the node is elected.
+    pub fn stamp_from_log(&mut self, now: Instant) -> Stamp {
+        self.given = self.clock.max(millis(now) + self.time.ahead);
+        Stamp(self.given.max(0).unsigned_abs())
     }
 
     /// The stamp that this node gives as the group's leader. `ours`: what `wall` says of this node's clock. Where nothing has a
     /// deadline (`is_free`), time that is late comes right at once.
     pub fn stamp(&mut self, now: Instant, (ours, wall): (i64, &WallClock), is_free: bool) -> Stamp {
         let now = millis(now);
-        if !is_free && self.is_unknown((ours, wall)) {
-            self.given = self.clock.max(now + self.time.ahead);
-            return Stamp(self.given.max(0).unsigned_abs());
-        }
         if !self.is_own {
             let heard = self.time.ahead;
             // Without a source, what was heard last is old, or the time of a clock that is gone. A log that is caught up with goes
@@ -342,37 +344,18 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_time_goes_on_from_where_it_was_until_other_clocks_were_seen() {
+    fn after_a_start_time_continues_from_the_log_until_the_clock_is_confirmed() {
         let down = 10_000;
-        for (wrong, first) in [(HOUR, -down), (0, 0)] {
+        for wrong in [HOUR, 30_000, 0, -HOUR] {
             let mut node = Node::new(wrong);
-            node.pace = Pace::new(Stamp(TRUE as u64 - down as u64), at(0));
-            node.wall.doubt();
-            assert_eq!([node.lead(0), node.lead(1000)], [first, 1000 + first]);
-            // As `cluster::clocks` does once the others have told.
+            node.pace = Pace::new(Stamp((TRUE - down) as u64), at(0));
+            let early = node.pace.stamp_from_log(at(1000));
+            assert_eq!(early.0 as i64, TRUE - down + 1000);
+            node.pace.applied(early, at(1003));
             node.wall.believe(at(1500), TRUE, 5000);
-            node.wall.trust();
             let seen = node.lead(2000);
             assert!((seen - 2000).abs() < 100, "{seen}");
         }
-    }
-
-    #[test]
-    fn after_a_long_silence_nobody_is_served_before_other_clocks_were_seen() {
-        let mut node = Node::new(0);
-        let ours = node.ahead(0);
-        let is_unknown = |node: &Node| node.pace.is_unknown((ours, &node.wall));
-        node.wall.doubt();
-        node.pace = Pace::new(Stamp(TRUE as u64 - 10_000), at(0));
-        assert!(
-            !is_unknown(&node),
-            "a key that was to live for minutes does so by either time"
-        );
-        node.pace = Pace::new(Stamp((TRUE - HOUR) as u64), at(0));
-        assert!(is_unknown(&node));
-        node.wall.trust();
-        assert!(!is_unknown(&node));
-        assert_eq!(node.lead(0), 0);
     }
 
     #[test]

@@ -70,6 +70,11 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::descriptor,
         flotilla::fuzzing::descriptor_seeds,
     ),
+    target(
+        "clock_repair",
+        flotilla::fuzzing::clock_repair,
+        flotilla::fuzzing::clock_repair_seeds,
+    ),
     target("split", flotilla::fuzzing::split, flotilla::fuzzing::split_seeds),
     target("audit", flotilla::fuzzing::audit, flotilla::fuzzing::audit_seeds),
     target(

@@ -36,6 +36,8 @@ pub(crate) enum Question {
     Top,
     /// `Traffic`
     Traffic,
+    /// `RangeClocks`. The node also starts to repair those of the ranges in `repair` that it leads.
+    RangeClocks { repair: Vec<u64> },
     /// `Vec<Setting>`
     Options,
     /// `Vec<Used>`, of the ranges that it leads.
@@ -152,6 +154,7 @@ impl Overview {
             Question::Slow { reset: true } => encode(&self.slow.take()),
             Question::Top => encode(&self.top.hottest(Instant::now())),
             Question::Traffic => encode(&self.past().meter.latest),
+            Question::RangeClocks { repair } => encode(&self.clocks.repair_ranges(repair)),
             Question::Options => encode(&self.options.settings),
             Question::Loads { idle } => encode(&self.used(*idle)),
             Question::Stuck => encode(&self.view.stuck(self.node)),

@@ -41,7 +41,12 @@ impl Overview {
             has_lost_files: !self.past().failed_checks.is_empty(),
             barred: self.audits.barred().keys().map(|group| group.0).collect(),
             frozen: self.frozen_seconds(&led),
-            wrong_clocks: BTreeSet::new(),
+            wrong_clocks: self
+                .clocks
+                .wrong_ranges()
+                .iter()
+                .map(|clock| clock.range)
+                .collect(),
             led: LedRanges::group(
                 led.iter()
                     .map(|(group, it)| ((group.0, it.term()), it.replicas())),

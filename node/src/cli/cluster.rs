@@ -39,6 +39,8 @@ pub(super) enum RangeCommand {
     Check(check::CheckArguments),
     /// Say why a range's replicas are where they are, and what comes next.
     Explain(explain::ExplainArguments),
+    /// Set the clock of a range to the time of the nodes. Keys keep their remaining time to live.
+    RepairClock(super::repair_clock::RepairClockArguments),
     #[command(flatten)]
     Move(MoveCommand),
 }
@@ -82,6 +84,7 @@ pub(super) fn ranges(command: &RangeCommand, output: Format) -> Result<(), Failu
         RangeCommand::Hot(arguments) => hot::run(arguments, output),
         RangeCommand::Check(arguments) => check::run(arguments, output),
         RangeCommand::Explain(arguments) => explain::range(arguments, output),
+        RangeCommand::RepairClock(arguments) => super::repair_clock::run(arguments, output),
         RangeCommand::Move(command) => moves::run(command, output),
     }
 }

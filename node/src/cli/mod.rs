@@ -21,6 +21,7 @@ mod ops;
 mod order;
 pub mod output;
 pub mod profile;
+mod repair_clock;
 mod safe_to_stop;
 mod shell;
 mod slow;

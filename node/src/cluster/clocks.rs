@@ -1,30 +1,35 @@
 //! Whether the wall clocks of the nodes agree. A deadline that is given as a date is as right as the clock of the node that leads
 //! the range. So a node whose clock is far from those of most others reports it, lets the others lead (`ranges/step_aside.rs`), and goes by
-//! their time meanwhile. Of two clocks nobody can say which one is right: the difference is reported, and nothing else is done.
+//! their time meanwhile. Of two clocks nobody can say which one is right, so the difference is only reported. The time that a node
+//! uses when it starts is decided in `pace/confirmation.rs`.
 //!
 //! When most clocks are set at once, the nodes follow only after a while. A range's time never goes back: one that went an hour forward
 //! with them would stay ahead for days, and no clock could tell its next leader how much time has passed since its last entry.
 
 use crate::apply::Expiries;
+use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::fitness::{Fault, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::live_peers;
 use crate::metrics::Metrics;
+use crate::pace::confirmation::{Confidence, Confirmation, Evidence};
 use crate::pace::shown_ahead;
 use crate::ranges::upkeep;
 use crate::service::Service;
 use crate::view::View;
 use flotilla_client::{ClockRow, ClockVerdict};
 use multiraft::host::HostClock;
-use multiraft::{Clock, NodeId, Stamp};
+use multiraft::{Clock, GroupId, NodeId, Stamp};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
+use transport_quic::Transport;
 
 /// A clock is wrong that is further than this from the middle one, in milliseconds: machines that nobody synchronises differ by as much
 /// after a few days.
-const WRONG_MS: i64 = 10_000;
+pub(super) const WRONG_MS: i64 = 10_000;
 /// It is right again when it is as near as this.
 const RIGHT_MS: i64 = WRONG_MS / 2;
 /// What most wall clocks were set to is believed when it has lasted so long.
@@ -37,14 +42,26 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const FRESH: Duration = Duration::from_secs(5);
 /// An answer that took longer does not tell the time.
 const TOOK_MAX: Duration = Duration::from_secs(1);
-/// How long a process waits after its start for others to tell their time, and how often it looks.
-const DOUBT_MAX: Duration = Duration::from_secs(4);
-const DOUBT_LOOK: Duration = Duration::from_millis(100);
+/// How often a node that waits for a confirmed time checks its timeout.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Milliseconds since 1970; 0 before.
 pub(crate) fn wall_clock() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).expect("millions of years from now")
+}
+
+/// Returns the number of nodes in the cluster as far as `node` knows, including itself.
+pub(crate) fn cluster_size(cluster_file: &ClusterFile, node: NodeId) -> usize {
+    let others = cluster_file.nodes().into_keys();
+    1 + others
+        .filter(|other| *other != node && !cluster_file.has_left(*other))
+        .count()
+}
+
+/// Returns `true` if a request must wait because this node has no usable time yet, and leads `group` or may be elected.
+pub(crate) fn must_wait(expiries: &Expiries, view: &View, group: GroupId) -> bool {
+    expiries.wall.is_doubtful() && view.of(group).is_some() && !view.is_led_elsewhere(group)
 }
 
 /// Compares the clocks of the nodes that are linked.
@@ -58,6 +75,10 @@ pub(crate) struct Clocks {
     pub(crate) view: View,
     pub(crate) fitness: Arc<Fitness>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) cluster_file: Arc<ClusterFile>,
+    pub(crate) transport: Weak<Transport>,
+    pub(crate) confirmation: Mutex<Confirmation>,
     /// As of the last look.
     pub(crate) compared: Mutex<Compared>,
     pub(crate) step: Mutex<Step>,
@@ -81,13 +102,13 @@ impl Step {
     }
 }
 
-/// The middle one of three clocks or more, if most are like it.
-fn agreed(clocks: &BTreeMap<NodeId, i64>) -> Option<i64> {
+/// Returns the median of three or more clocks, if the clocks near it belong to a majority of the cluster's `nodes`.
+fn agreed(clocks: &BTreeMap<NodeId, i64>, nodes: usize) -> Option<i64> {
     let (middle, compared) = compare(clocks).filter(|_| clocks.len() > 2)?;
-    let mut verdicts = compared.into_values();
-    verdicts
-        .all(|(_, verdict)| verdict != ClockVerdict::Unclear)
-        .then_some(middle)
+    let right = compared
+        .values()
+        .filter(|(_, verdict)| *verdict == ClockVerdict::Right);
+    (right.count() * 2 > nodes).then_some(middle)
 }
 
 /// How far each clock is ahead of the middle one, in milliseconds, and what is to be thought of it.
@@ -154,30 +175,34 @@ impl Clocks {
         compared.iter().map(row).collect()
     }
 
+    /// Returns the node's time in milliseconds since 1970: its wall clock, corrected by those of the other nodes.
+    pub(crate) fn time(&self) -> u64 {
+        self.expiries.time(self.clock)
+    }
+
+    /// Returns how far the node can rely on its time.
+    pub(super) fn confidence(&self) -> Confidence {
+        let confirmation = self.confirmation.lock().unwrap_or_else(PoisonError::into_inner);
+        confirmation.confidence()
+    }
+
     /// Compares the clocks, and lets keys expire by them. Runs until it is dropped.
-    pub(crate) async fn run(&self, service: &Arc<dyn Service>) {
-        self.ask_others().await;
+    pub(crate) async fn run(&self) {
+        self.wait_for_time().await;
         tokio::select! {
             () = self.watch() => {}
-            () = upkeep::expire(&self.expiries, self.clock, &self.view, service) => {}
+            () = upkeep::expire(&self.expiries, self.clock, &self.view, &self.service) => {}
         }
     }
 
-    /// A process that has just begun goes by its clock once another one is like it, or most nodes told theirs.
-    async fn ask_others(&self) {
-        let wall = &self.expiries.wall;
-        let until = Instant::now() + DOUBT_MAX;
-        while wall.is_doubtful() {
-            let compared = self.look();
-            let ours = compared[&self.node].0;
-            let is_like = |(node, (theirs, _)): (&NodeId, &(i64, _))| {
-                *node != self.node && (theirs - ours).abs() <= RIGHT_MS
-            };
-            if compared.len() > 2 || compared.iter().any(is_like) || Instant::now() >= until {
-                wall.trust();
-            } else {
-                tokio::time::sleep(DOUBT_LOOK).await; // pace: others tell once a second
-            }
+    /// Compares the clocks after each heartbeat, until the node has a time that it can use.
+    async fn wait_for_time(&self) {
+        let mut heartbeats = self.heartbeats.clone();
+        self.look();
+        while self.confidence() == Confidence::Waiting {
+            // The sender outlives this task, and a timeout is one more reason to compare.
+            let _ = tokio::time::timeout(CONFIRMATION_INTERVAL, heartbeats.changed()).await;
+            self.look();
         }
     }
 
@@ -211,8 +236,11 @@ impl Clocks {
                 clocks.insert(node, shown_ahead(then, Stamp(heard.heartbeat.clock)));
             }
         }
+        let nodes = cluster_size(&self.cluster_file, self.node);
+        let confidence = self.confirm(now, &clocks, nodes);
         let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
-        match agreed(&clocks).map(|middle| step.believed(middle, agreed(&times), Instant::now())) {
+        let middle = agreed(&clocks, nodes).filter(|_| confidence == Confidence::Confirmed);
+        match middle.map(|middle| step.believed(middle, agreed(&times, nodes), Instant::now())) {
             Some(believed) => wall.believe(now, believed, RIGHT_MS),
             None => *step = Step::default(),
         }
@@ -222,6 +250,40 @@ impl Clocks {
         let mut told = self.compared.lock().unwrap_or_else(PoisonError::into_inner);
         told.clone_from(&compared);
         compared
+    }
+
+    /// Confirms the node's time if `clocks` allow it, and logs each change of the confidence.
+    fn confirm(&self, now: multiraft::Instant, clocks: &BTreeMap<NodeId, i64>, nodes: usize) -> Confidence {
+        let before = self.confidence();
+        if before == Confidence::Confirmed {
+            return before;
+        }
+        let linked = self
+            .transport
+            .upgrade()
+            .map_or(0, |transport| live_peers(&transport).len());
+        let evidence = Evidence {
+            clocks: clocks.values().copied().collect(),
+            nodes,
+            could_serve: linked >= nodes / 2 || !self.view.led_here().is_empty(),
+            passed: self.expiries.median_clock(now),
+        };
+        let mut confirmation = self.confirmation.lock().unwrap_or_else(PoisonError::into_inner);
+        let after = confirmation.compare(&self.expiries.wall, now, &evidence);
+        let (node, compared) = (self.node.0, clocks.len());
+        match (before, after) {
+            (Confidence::Waiting, Confidence::Provisional) => tracing::warn!(
+                node,
+                compared,
+                nodes,
+                "no majority of the nodes has confirmed the time, so this node uses the earliest clock that it knows"
+            ),
+            (Confidence::Provisional, Confidence::Confirmed) => {
+                tracing::info!(node, "a majority of the nodes has confirmed the time");
+            }
+            _ => {}
+        }
+        after
     }
 
     fn tell(&self, standing: &Standing, ahead_ms: i64) {
@@ -271,6 +333,12 @@ mod tests {
         assert_eq!(verdicts(&[-HOUR, 0, HOUR]), [Unclear; 3]);
         assert_eq!(verdicts(&[HOUR, 0, 1, HOUR]), [Unclear; 4]);
         assert_eq!(verdicts(&[HOUR, 0, 1, 2]), [Wrong, Right, Right, Right]);
+    }
+
+    #[test]
+    fn only_a_majority_of_the_whole_cluster_overrules_a_clock() {
+        let clocks = BTreeMap::from([(NodeId(1), 0), (NodeId(2), 60_000), (NodeId(3), 60_000)]);
+        assert_eq!((agreed(&clocks, 3), agreed(&clocks, 5)), (Some(60_000), None));
     }
 
     #[test]

@@ -18,13 +18,15 @@ use store_redb::Store;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
-use transport_quic::Transport;
+use transport_quic::{LinkState, Transport};
 
 /// The first byte of a question and of its answer. A node that does not know it answers with nothing, or with a refusal that
 /// begins otherwise.
 const PULSE: u8 = 3;
 /// From one round to the next.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before a node that has not answered its first heartbeat is asked again.
+const GREETING_RETRY: Duration = Duration::from_millis(50);
 /// How often it is written down how far the others' logs are.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -127,7 +129,11 @@ impl Heartbeater {
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn run(&self) {
+    pub(crate) async fn run(self: &Arc<Self>) {
+        let mut greetings = JoinSet::new();
+        for node in self.cluster_file.nodes().into_keys() {
+            greetings.spawn(self.clone().greet(node));
+        }
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut kept = Instant::now();
@@ -151,15 +157,42 @@ impl Heartbeater {
             drop(transport);
             while let Some(answered) = asked.join_next().await {
                 if let Ok(Some((node, heard))) = answered {
-                    let (Heartbeat { clock, rules, .. }, age) = (heard.heartbeat, heard.asked.elapsed());
-                    tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "a heartbeat");
-                    self.note(node, &heard.heartbeat);
-                    self.heard.send_modify(|heartbeats| {
-                        heartbeats.insert(node, heard);
-                    });
+                    self.record(node, heard);
                 }
             }
         }
+    }
+
+    /// Asks `node` as soon as its link is up, because requests wait after a start until the clocks are compared.
+    async fn greet(self: Arc<Self>, node: NodeId) {
+        while self.expiries.wall.is_doubtful() {
+            let link = self
+                .transport
+                .upgrade()
+                .and_then(|transport| transport.watch(node));
+            let Some(mut link) = link else { return };
+            let is_up = link
+                .wait_for(|state| matches!(state, LinkState::Up { .. }))
+                .await
+                .is_ok();
+            let transport = self.transport.upgrade().filter(|_| is_up);
+            let Some(answer) = transport.map(|transport| ask(&transport, node, self.ours())) else {
+                return;
+            };
+            if let Some(heard) = answer.await {
+                return self.record(node, heard);
+            }
+            tokio::time::sleep(GREETING_RETRY).await; // pace: the other node may still be starting
+        }
+    }
+
+    fn record(&self, node: NodeId, heard: Heard) {
+        let (Heartbeat { clock, rules, .. }, age) = (heard.heartbeat, heard.asked.elapsed());
+        tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "a heartbeat");
+        self.note(node, &heard.heartbeat);
+        self.heard.send_modify(|heartbeats| {
+            heartbeats.insert(node, heard);
+        });
     }
 }
 

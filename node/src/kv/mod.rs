@@ -7,6 +7,7 @@
 
 pub mod answer;
 pub mod apply;
+pub mod clock_repair;
 pub mod command;
 mod draft;
 pub mod expiring;

@@ -18,6 +18,11 @@ pub(crate) const DECIDED: &[u8] = &[0x00, 0x06];
 /// The first row behind all of those.
 pub(crate) const BEHIND: &[u8] = &[0x00, 0x07];
 
+/// Returns `true` while the range is taking the rows of its right neighbour.
+pub(crate) fn is_taking<S: State + ?Sized>(rows: &S) -> bool {
+    rows.get(TAKING).is_some()
+}
+
 /// The range serves no key: its neighbour is to have them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frozen {

@@ -8,7 +8,7 @@ use crate::balance::gather::Gatherer;
 use crate::balance::scheduler::Scheduler;
 use crate::cluster::admission::{Admission, Introduction};
 use crate::cluster::bootstrap::{self, Bootstrap};
-use crate::cluster::clocks::Clocks;
+use crate::cluster::clocks::{Clocks, cluster_size, must_wait};
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::fitness::{Fault, Fitness};
 use crate::cluster::gossip::GossipSource;
@@ -426,7 +426,7 @@ impl Core {
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
         let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
         let began = order_births(&view, &intake, bootstrap);
-        let expiries = Expiries::begin(intake.clock(), cluster_file.nodes().len());
+        let expiries = Expiries::begin(&intake.clock(), cluster_size(&cluster_file, id));
         let (loads, audits) = (Arc::new(Loads::default()), Arc::new(Audits::default()));
         opened.store.start(sinks_of(&intake, &transport, &traces));
         let watch = |trace: &Arc<WriteTrace>| Watch {
@@ -531,7 +531,7 @@ impl Core {
                 () = overview.clone().monitor_health() => {}
                 () = overview.keep_past() => {}
                 () = upkeep::sample(&loads) => {}
-                () = clocks.run(&service) => {}
+                () = clocks.run() => {}
                 () = upkeep::locate(&view, id, &audits, &service) => {}
                 () = stopped(stopping) => {}
             }
@@ -686,6 +686,10 @@ impl Core {
             view: self.view.clone(),
             fitness: self.told.fitness.clone(),
             metrics: metrics.clone(),
+            service: self.requests.door(Api::Internal),
+            cluster_file: self.cluster_file.clone(),
+            transport: Arc::downgrade(&self.transport),
+            confirmation: std::sync::Mutex::default(),
             compared: std::sync::Mutex::default(),
             step: std::sync::Mutex::default(),
         })
@@ -1011,12 +1015,13 @@ fn rules(cluster_file: &Arc<ClusterFile>) -> Rules {
 }
 
 fn pusher(intake: Intake, expiries: Arc<Expiries>, view: View) -> Push {
-    let clock = intake.clock();
-    let is_early = move |group| !expiries.is_time_known(group, clock) && !view.is_led_elsewhere(group);
     Arc::new(move |group, event| match event {
         // `requests.rs` sends it again until the time is known, or the client's is over.
-        Event::Read { ticket, .. } | Event::Propose { ticket, .. } if is_early(group) => {
-            ticket.answer(Outcome::Refused(Refusal::Overloaded));
+        Event::Read { ticket, .. } | Event::Propose { ticket, .. } if must_wait(&expiries, &view, group) => {
+            let refusal = view
+                .leads(group)
+                .map_or(Refusal::NotLeader(None), |_| Refusal::Overloaded);
+            ticket.answer(Outcome::Refused(refusal));
         }
         event => intake.submit(group, [event]),
     })

@@ -141,3 +141,117 @@ fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
     clocks.set(wrong, Wrong::Clock, 0);
     wait_until("it is right again", || wrong.metric(WRONG) == 0.0);
 }
+
+/// One key in each of eight ranges.
+const KEYS: [&str; 8] = ["1", "3", "5", "7", "9", "b", "d", "f"];
+
+/// Fails unless a deadline that is given as a date has the right distance in every range.
+fn assert_dates_are_right(redis: &mut redis::Connection) {
+    for key in KEYS {
+        let date = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 1000;
+        let () = ask(redis, &format!("SET {key}date value EXAT {date}"));
+        let left: i64 = ask(redis, &format!("TTL {key}date"));
+        assert!((985..=1010).contains(&left), "{key}: {left} s of 1000 are left");
+    }
+}
+
+/// Restarts `count` nodes at once for each error, the first `wrong` of them with a clock that is ahead by that error.
+fn restart_with_wrong_clocks(count: usize, wrong: usize, errors: &[i64]) {
+    let Some((mut cluster, clocks)) = start(count, KEYS.len(), 0) else {
+        return;
+    };
+    let (mut redis, written) = (connect(&cluster.nodes[0]), Instant::now());
+    for key in KEYS {
+        let () = ask(&mut redis, &format!("SET {key}lock value EX 1000"));
+    }
+    for &error in errors {
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        (cluster.nodes[..wrong].iter()).for_each(|node| clocks.set(node, Wrong::Clock, error));
+        cluster.nodes.iter_mut().for_each(Node::spawn);
+        cluster.wait_ready();
+        let mut redis = connect(&cluster.nodes[0]);
+        for key in KEYS {
+            let mut left = 0;
+            wait_until("the range serves", || {
+                let answer = redis::cmd("TTL").arg(format!("{key}lock")).query(&mut redis);
+                answer.map(|seconds: i64| left = seconds).is_ok()
+            });
+            let passed = written.elapsed().as_secs().cast_signed();
+            assert!(
+                left + passed >= 995,
+                "{key}, {error} ms ahead: {left} s are left after {passed}"
+            );
+        }
+        assert_dates_are_right(&mut redis);
+    }
+}
+
+#[test]
+fn a_wrong_clock_at_a_full_restart_moves_no_range() {
+    restart_with_wrong_clocks(3, 1, &[30_000, 24 * HOUR]);
+    restart_with_wrong_clocks(2, 1, &[240_000]);
+    if std::env::var_os("FLOTILLA_THOROUGH").is_some() {
+        restart_with_wrong_clocks(3, 1, &[240_000, -60_000]);
+        restart_with_wrong_clocks(5, 2, &[30_000, 24 * HOUR, -60_000]);
+    }
+}
+
+#[test]
+fn a_repair_sets_the_clocks_of_ranges_back_and_keys_keep_their_time_to_live() {
+    /// More than one step of a repair moves.
+    const LOCKS: usize = 5000;
+    let Some((mut cluster, clocks)) = start(3, KEYS.len(), 48 * HOUR) else {
+        return;
+    };
+    let (mut redis, written) = (connect(&cluster.nodes[0]), Instant::now());
+    let mut writes = redis::pipe();
+    let locks = (0..LOCKS).map(|number| format!("1lock{number:04}"));
+    for key in locks.chain(KEYS.map(str::to_owned)) {
+        writes
+            .cmd("SET")
+            .arg(key)
+            .arg("value")
+            .arg("EX")
+            .arg(1000)
+            .ignore();
+    }
+    writes.exec(&mut redis).expect("the keys are written");
+    let restart = |cluster: &mut Cluster| {
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        (cluster.nodes.iter()).for_each(|node| clocks.set(node, Wrong::Clock, 0));
+        cluster.nodes.iter_mut().for_each(Node::spawn);
+        cluster.wait_ready();
+    };
+    let repair = |cluster: &Cluster, words: &[&str]| {
+        let words = [
+            &["range", "repair-clock", "-o", "json", "--timeout", "30s"],
+            words,
+        ]
+        .concat();
+        let output = ask_node(cluster.dir.path(), &cluster.nodes[1], &words);
+        assert!(output.status.success(), "{output:?}");
+        let list: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        list["items"].as_array().expect("a list").len()
+    };
+    restart(&mut cluster);
+    // The range with the locks may split meanwhile.
+    assert!(repair(&cluster, &["--all", "--dry-run"]) > KEYS.len());
+    assert_eq!(repair(&cluster, &["2"]), 1);
+    assert!(repair(&cluster, &["--all"]) >= KEYS.len());
+    for is_restarted in [false, true] {
+        if is_restarted {
+            restart(&mut cluster);
+        }
+        assert_eq!(repair(&cluster, &["--all"]), 0);
+        let mut redis = connect(&cluster.nodes[2]);
+        assert_dates_are_right(&mut redis);
+        for key in ["1lock0000", "1lock4999", "f"] {
+            let left: u64 = ask(&mut redis, &format!("TTL {key}"));
+            let passed = written.elapsed().as_secs();
+            assert!(
+                left <= 1000 && left + passed >= 995,
+                "{key}: {left} s are left after {passed}"
+            );
+        }
+    }
+}

@@ -337,7 +337,7 @@ impl<'a> Unrolled<'a> {
         } else if is_merge(payload) {
             let left = Range::of(&self.range);
             let (rows, range) = (&mut self.rows, &mut self.range);
-            let done = Merging { rows, range }.apply(index, stamp, payload);
+            let done = Merging { rows, range }.apply(index, crate::kv::clock_repair::time_of(stamp), payload);
             if let Ok((_, Some(Neighbour::Absorbed(right)))) = done {
                 self.absorbs.push(Absorb {
                     index,

@@ -1,0 +1,116 @@
+//! Compares the clocks of the ranges that this node leads with the node's time, and repairs a range's clock when an
+//! operator asks for it. `kv/clock_repair.rs` describes what a repair does.
+
+use super::clocks::{Clocks, WRONG_MS};
+use crate::kv::Command;
+use crate::kv::clock_repair::Repair;
+use crate::meta::command::FENCING_RULES;
+use crate::pace::confirmation::Confidence;
+use crate::service::{Kind, Request, Target, ask};
+use bytes::Bytes;
+use multiraft::{Clock, GroupId, Outcome};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long one entry of a repair may take.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The clock of one range, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RangeClock {
+    pub(crate) range: u64,
+    /// How far the range's clock is ahead of the leader's time. Negative if it is behind.
+    pub(crate) ahead_ms: i64,
+    /// Whether a repair is still moving deadlines.
+    pub(crate) is_repairing: bool,
+}
+
+impl RangeClock {
+    /// Returns `true` if the clock is so far off that it should be repaired.
+    pub(crate) fn is_wrong(&self) -> bool {
+        self.ahead_ms.abs() > WRONG_MS
+    }
+}
+
+/// The clocks of all ranges that one node leads, or the reason why the node cannot judge or repair them.
+pub(crate) type RangeClocks = Result<Vec<RangeClock>, String>;
+
+impl Clocks {
+    /// Returns the ranges that this node leads and whose clock is far from the node's time. Returns none while that
+    /// time is not confirmed.
+    pub(crate) fn wrong_ranges(&self) -> Vec<RangeClock> {
+        let mut ranges = self.led_ranges().unwrap_or_default();
+        ranges.retain(RangeClock::is_wrong);
+        ranges
+    }
+
+    fn led_ranges(&self) -> RangeClocks {
+        if self.confidence() != Confidence::Confirmed {
+            return Err(
+                "its time is not confirmed, because the wall clocks of no majority of the nodes agree. \
+                        Set the clocks first"
+                    .to_owned(),
+            );
+        }
+        let (now, shown) = (self.clock.now(), self.clock.stamp());
+        let clock = |group: GroupId| RangeClock {
+            range: group.0,
+            ahead_ms: self.expiries.range_ahead_ms(group, now, shown),
+            is_repairing: self.expiries.is_repairing(group),
+        };
+        Ok(self.view.led_here().into_iter().map(clock).collect())
+    }
+
+    /// Starts to repair those of `ranges` that this node leads and whose clock is wrong, and does not wait for the end.
+    /// Returns the clocks as they were before. Must be called within a runtime.
+    pub(crate) fn repair_ranges(self: &Arc<Self>, ranges: &[u64]) -> RangeClocks {
+        let led = self.led_ranges()?;
+        for wrong in self.wrong_ranges() {
+            if !ranges.contains(&wrong.range) || wrong.is_repairing {
+                continue;
+            }
+            if !self.service.allows(FENCING_RULES) {
+                return Err(
+                    "some nodes run an older version, which cannot repair a clock. Upgrade all nodes first"
+                        .to_owned(),
+                );
+            }
+            tokio::spawn(self.clone().repair(wrong));
+        }
+        Ok(led)
+    }
+
+    /// Proposes the repair and its steps. If one fails, `ranges/upkeep.rs` of the range's leader proposes the rest.
+    async fn repair(self: Arc<Self>, RangeClock { range, ahead_ms, .. }: RangeClock) {
+        let group = GroupId(range);
+        let (shift_ms, time) = (-ahead_ms, self.time());
+        if !self.propose(group, Repair { shift_ms, time }.encode()).await {
+            return;
+        }
+        tracing::warn!(
+            range,
+            ahead_ms,
+            "repaired the clock of a range, as an operator asked"
+        );
+        let step = Command::Batch {
+            operations: Vec::new(),
+        }
+        .encode();
+        while self.expiries.is_repairing(group) && self.propose(group, step.clone()).await {}
+    }
+
+    /// Returns `true` if the range accepted the entry.
+    async fn propose(&self, group: GroupId, payload: Bytes) -> bool {
+        let request = Request {
+            target: Target::Group(group),
+            kind: Kind::Write,
+            payload,
+            timeout: ENTRY_TIMEOUT,
+        };
+        let outcome = ask(&self.service, request).await;
+        self.view.leads(group).is_some()
+            && matches!(outcome, Some(Outcome::Answered(answer)) if answer == Repair::answer(true))
+    }
+}
