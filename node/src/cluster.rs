@@ -1,12 +1,16 @@
 //! How a node belongs to its cluster: how a cluster begins, how nodes join it, which process is accepted as which node, and what
 //! nodes tell each other without the meta group.
 
+mod addresses;
 pub(crate) mod admission;
+mod advertise;
 pub(crate) mod bootstrap;
 pub(crate) mod clocks;
 pub(crate) mod cluster_file;
+pub(crate) mod departure;
 pub(crate) mod disk_history;
 pub(crate) mod fitness;
+pub(crate) mod founder;
 pub(crate) mod gossip;
 pub(crate) mod heartbeats;
 pub(crate) mod join;

@@ -128,6 +128,24 @@ fn introduce(options: &NodeOptions) {
         .collect();
     let (version, commit) = (env!("CARGO_PKG_VERSION"), crate::COMMIT);
     tracing::info!(version, commit, options = set.join(" "), "flotilla starts");
+    if let Some(oddity) = options.resp.password.as_deref().and_then(password_oddity) {
+        tracing::warn!(
+            "resp.password {oddity}, which clients must send too. If that is not intended, remove it: `echo` and most \
+             editors add a line break to a secret, and `printf` does not"
+        );
+    }
+}
+
+/// Describes an invisible character at either end of a password, without revealing the password.
+fn password_oddity(password: &str) -> Option<&'static str> {
+    let is_invisible = |character: char| character.is_whitespace() || character == '\u{feff}';
+    if password.ends_with(['\n', '\r']) {
+        Some("ends with a line break")
+    } else if password.starts_with(is_invisible) || password.ends_with(is_invisible) {
+        Some("begins or ends with an invisible character")
+    } else {
+        None
+    }
 }
 
 fn credentials(certs: &CertOptions, id: NodeId) -> Result<Credentials, Failure> {

@@ -89,11 +89,22 @@ impl Dialer {
         let addresses = tokio::net::lookup_host(endpoint)
             .await
             .map_err(|e| e.to_string())?;
+        // A name may stand for several nodes, and one that is down must not use up the time of the others.
+        let mut attempts = JoinSet::new();
+        for (i, address) in addresses.enumerate() {
+            let dialer = self.clone();
+            attempts.spawn(async move {
+                // pace: the next address is tried only if the one before is slow.
+                sleep(DIAL_STAGGER * i as u32).await;
+                dialer.shake_hands(address).await
+            });
+        }
         let mut last = "the name has no address".to_string();
-        for address in addresses {
-            match self.shake_hands(address).await {
-                Ok(link) => return Ok(link),
-                Err(why) => last = why,
+        while let Some(attempt) = attempts.join_next().await {
+            match attempt {
+                Ok(Ok(link)) => return Ok(link),
+                Ok(Err(why)) => last = why,
+                Err(stopped) => last = stopped.to_string(),
             }
         }
         Err(last)

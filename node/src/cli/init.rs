@@ -4,7 +4,7 @@ use super::connect::{ConnectArguments, connect, failure, runtime};
 use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
 use clap::Args;
-use flotilla_client::{Client, ClientOptions};
+use flotilla_client::{Client, ClientOptions, Error};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,6 +14,8 @@ use tokio::task::JoinSet;
 const RETRY: Duration = Duration::from_millis(200);
 /// How long other nodes may take to say that they belong to a cluster: a first `init` does not wait for those that are not there.
 const GLANCE: Duration = Duration::from_millis(300);
+/// How long a node may take to join a cluster that another node has just founded. It tries once a second.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(super) struct InitArguments {
@@ -32,13 +34,21 @@ async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
     let node = reach(connection, deadline).await?;
     if node.status().await.is_err()
         && let Some(member) = member_elsewhere(connection.resolve()?).await
+        && !joins_soon(&node, deadline).await
     {
         let why = format!("{member} belongs to a cluster of the same CA: two of them would have one id");
         return Err(Failure::new(Code::Conflict, why).hint(format!(
             "start this node with --join {member}, or make a CA of its own for another cluster (`flotilla cert ca`)"
         )));
     }
-    let is_new = node.init().await.map_err(failure)?;
+    let is_new = match node.init().await {
+        // A node closes its connections when it joins the cluster that another node has founded.
+        Err(Error::Unknown | Error::Disconnected | Error::Dropped) if Instant::now() < deadline => {
+            reach(connection, deadline).await?.init().await
+        }
+        answered => answered,
+    };
+    let is_new = is_new.map_err(failure)?;
     // Whoever hears that the cluster begins may use it: the node becomes a member first.
     while is_new && !is_ready(connection, deadline).await? {
         if Instant::now() >= deadline {
@@ -48,6 +58,18 @@ async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
         tokio::time::sleep(RETRY).await; // pace: between two looks
     }
     Ok(is_new)
+}
+
+/// Returns `true` if the node becomes a member within a moment, as one does that was started with `--join`.
+async fn joins_soon(node: &Client, deadline: Instant) -> bool {
+    let deadline = deadline.min(Instant::now() + JOIN_TIMEOUT);
+    while node.status().await.is_err() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(RETRY).await; // pace: between two attempts
+    }
+    true
 }
 
 /// Of the other nodes that the command line and the environment name, one that belongs to a cluster.

@@ -1,25 +1,31 @@
 //! How a node joins a cluster: what it says, what it hears, and the node that receives it. Whether it may is the meta
 //! group's to decide.
 
+use crate::cluster::addresses::{Endpoint, addresses_of, resolve};
 use crate::cluster::admission::RULES;
+use crate::cluster::advertise::{Advertised, Occupant};
 use crate::cluster::cluster_file::ClusterFile;
+use crate::cluster::disk_history::OTHER_FILE;
 use crate::exit::{Code, Failure};
 use crate::meta::encoding::Described;
 use crate::meta::{Failed, Member, MetaClient, NodeRecord, Refused};
 use crate::options::NodeOptions;
 use bytes::Bytes;
+use flotilla_client::Tls;
 use flotilla_client::protocol::Status;
-use flotilla_client::{Client, ClientOptions, Tls};
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 use std::sync::Weak;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use transport_quic::{LinkState, Transport};
+use transport_quic::{LinkState, LinkStats, Transport};
 
 /// From one round of attempts to the next.
 const RETRY: Duration = Duration::from_secs(1);
-/// The same for nodes that are away for long.
+/// The first pause before a search for members that have moved. It doubles while some member is not linked.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(250);
+/// The longest pause between two such searches.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// What a node says that wants to join. Fields are only ever appended, and an older version leaves the last ones out.
@@ -93,6 +99,8 @@ impl Reception {
 #[derive(Clone)]
 pub(crate) struct Joins {
     others: Vec<String>,
+    advertised: Advertised,
+    data_dir: PathBuf,
     tls: Tls,
 }
 
@@ -103,27 +111,64 @@ impl Joins {
             .map_err(|error| Failure::new(Code::Configuration, error.to_string()))?;
         let others = options.join.iter().filter(|at| **at != options.advertise);
         let others = others.cloned().collect();
-        Ok(Joins { others, tls })
+        let advertised = Advertised {
+            node: options.node_id,
+            address: options.advertise.clone(),
+        };
+        Ok(Joins {
+            others,
+            advertised,
+            data_dir: options.data_dir.clone(),
+            tls,
+        })
     }
 
-    /// Those that belong to a cluster and can be reached now, each with what it says of itself.
-    pub(crate) async fn members(&self) -> Vec<(String, Status)> {
+    /// Returns `true` if `--join` names no other node.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.others.is_empty()
+    }
+
+    pub(super) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
+    /// Resolves the names again. Returns all their addresses except this node's, and the errors of the resolver.
+    pub(super) async fn endpoints(&self) -> (Vec<Endpoint>, Vec<String>) {
+        let (mut endpoints, errors) = resolve(&self.others).await;
+        // A name with several addresses may stand for other nodes, too.
+        if let [own] = addresses_of(&self.advertised.address).await[..] {
+            endpoints.retain(|endpoint| endpoint.address != own);
+        }
+        (endpoints, errors)
+    }
+
+    /// Checks the advertised address of a member that has changed it, before the node opens its port.
+    ///
+    /// # Errors
+    /// Another node answers at that address.
+    pub(crate) async fn check_new_address(&self) -> Result<(), Failure> {
+        self.advertised.check(&self.tls).await.map(drop)
+    }
+
+    /// Asks all addresses at once. A task returns the status of the node there, if that node belongs to a cluster.
+    async fn members(&self) -> JoinSet<Option<(Endpoint, Status)>> {
         let mut asked = JoinSet::new();
-        for endpoint in self.others.clone() {
-            let options = ClientOptions::new([&endpoint], self.tls.clone());
+        for endpoint in self.endpoints().await.0 {
+            let tls = self.tls.clone();
             asked.spawn(async move {
-                let status = Client::connect(options).await.ok()?.status().await.ok()?;
+                let status = endpoint.connect(&tls).await.ok()?.status().await.ok()?;
                 Some((endpoint, status))
             });
         }
-        asked.join_all().await.into_iter().flatten().collect()
+        asked
     }
 
     /// Ends when one of them belongs to another cluster than this node, with what to do about it, or when one of them does not. A node
     /// that knows other members stays with them: it is the other one that was begun by mistake, perhaps on an emptied disk.
     pub(crate) async fn compare(&self, origin: u32, knows_members: bool) -> Result<(), Failure> {
         while !self.others.is_empty() {
-            let members = self.members().await;
+            let members = self.members().await.join_all().await;
+            let members: Vec<_> = members.into_iter().flatten().collect();
             if let Some((endpoint, _)) = members.iter().find(|(_, theirs)| theirs.origin != origin) {
                 let message =
                     format!("this node belongs to a cluster already, and {endpoint} to another one");
@@ -137,7 +182,10 @@ impl Joins {
                     "leave --join out to go on with this node's cluster; to join the other one, start with an empty data directory",
                 ));
             }
-            if !members.is_empty() {
+            if members
+                .iter()
+                .any(|(_, theirs)| theirs.node != self.advertised.node.0)
+            {
                 break;
             }
             tokio::time::sleep(RETRY).await; // pace: between two rounds
@@ -148,7 +196,7 @@ impl Joins {
     /// Looks for members that are not linked where `--join` says that nodes are: when all have moved at once, nobody in the
     /// cluster knows better. Does not end while others are named.
     pub(crate) async fn find_moved(&self, origin: u32, transport: &Weak<Transport>) {
-        let mut pause = RETRY;
+        let mut pause = SEARCH_PAUSE_MIN;
         while !self.others.is_empty() {
             tokio::time::sleep(pause).await; // pace: between two rounds
             if unlinked(transport).is_empty() {
@@ -156,52 +204,108 @@ impl Joins {
                 continue;
             }
             pause = (pause * 2).min(RETRY_MAX);
-            if pause < RETRY_MAX {
-                continue; // who was only restarted is where it was
-            }
-            let members = self.members().await;
-            let missing = unlinked(transport);
-            for (endpoint, theirs) in members {
-                let node = NodeId(theirs.node);
-                if theirs.origin == origin
-                    && missing.contains(&node)
-                    && let Some(transport) = transport.upgrade()
+            let mut members = self.members().await;
+            while let Some(member) = members.join_next().await {
+                if let Ok(Some((endpoint, theirs))) = member
+                    && theirs.origin == origin
                 {
-                    tracing::info!(node = node.0, endpoint, "a member is where --join says");
-                    transport.set_peer(node, endpoint);
+                    redirect(transport, NodeId(theirs.node), endpoint).await;
                 }
             }
         }
     }
+
+    /// Asks the node at `endpoint` to take this one in. The error says why there is no answer.
+    async fn ask(
+        &self,
+        endpoint: &Endpoint,
+        newcomer: &Newcomer,
+        own: Occupant,
+    ) -> Result<Reception, String> {
+        let client = endpoint.connect(&self.tls).await?;
+        if own != Occupant::Own
+            && let Ok(members) = client.nodes().await
+            && let Some(conflict) = self.advertised.conflict(&members, own).await
+        {
+            return Err(conflict);
+        }
+        let answer = client
+            .join(&newcomer.encode())
+            .await
+            .map_err(|error| error.to_string())?;
+        let reception = postcard::take_from_bytes(&answer);
+        let (reception, _later_fields) =
+            reception.map_err(|_| "another version of flotilla runs there".to_owned())?;
+        Ok(reception)
+    }
+
+    /// Returns the error for a node that the cluster refuses for the reason `why`.
+    fn refused(&self, why: &str) -> Failure {
+        let message = format!("the cluster does not take this node in: {why}");
+        if !why.contains(OTHER_FILE) {
+            return Failure::new(Code::Identity, message);
+        }
+        let (node, directory) = (self.advertised.node.0, self.data_dir.display());
+        let message = format!(
+            "the data directory {directory} of node {node} is empty, but the cluster knows the node with data, so it \
+             does not take this node in"
+        );
+        let hint = format!(
+            "is `data_dir` the right path, and is its disk mounted? If so, and the data is lost, the cluster's answer \
+             applies: {why}"
+        );
+        Failure::new(Code::Identity, message).hint(hint)
+    }
 }
 
-/// Members without a link.
-fn unlinked(transport: &Weak<Transport>) -> Vec<NodeId> {
+/// Returns the links that are not up.
+fn unlinked(transport: &Weak<Transport>) -> Vec<LinkStats> {
     let links = transport.upgrade().map(|transport| transport.links());
     let down = links.into_iter().flatten();
-    let down = down.filter(|link| !matches!(link.state, LinkState::Up { .. }));
-    down.map(|link| link.peer).collect()
+    down.filter(|link| !matches!(link.state, LinkState::Up { .. }))
+        .collect()
 }
 
-/// Asks one node after the other until one takes this node in, which is durable then. The error: why none ever will.
+/// Dials `node` at `endpoint` from now on, unless it is linked or is dialed there already.
+async fn redirect(transport: &Weak<Transport>, node: NodeId, endpoint: Endpoint) {
+    let Some(link) = unlinked(transport).into_iter().find(|link| link.peer == node) else {
+        return;
+    };
+    if addresses_of(&link.address).await.contains(&endpoint.address) {
+        return;
+    }
+    if let Some(transport) = transport.upgrade() {
+        tracing::info!(node = node.0, %endpoint, "a member is where --join says");
+        transport.set_peer(node, endpoint.address.to_string());
+    }
+}
+
+/// Asks all addresses in `--join` until a node takes this one in, and records that durably.
+///
+/// # Errors
+/// No node will ever take this one in, or another node answers at its advertised address.
 pub(crate) async fn join(
     joins: &Joins,
     cluster_file: &ClusterFile,
     newcomer: &Newcomer,
 ) -> Result<(), Failure> {
-    let mut told = String::new();
+    let mut logged = String::new();
     loop {
-        let mut reasons = Vec::new();
-        for endpoint in &joins.others {
-            match ask(endpoint, &joins.tls, newcomer).await {
+        let own = joins.advertised.check(&joins.tls).await?;
+        let (endpoints, mut reasons) = joins.endpoints().await;
+        let mut asked = JoinSet::new();
+        for endpoint in endpoints {
+            let (joins, newcomer) = (joins.clone(), newcomer.clone());
+            asked.spawn(async move { (joins.ask(&endpoint, &newcomer, own).await, endpoint) });
+        }
+        while let Some(Ok((reception, endpoint))) = asked.join_next().await {
+            match reception {
                 Ok(Reception::Welcome(welcome)) => return cluster_file.join(&welcome),
-                Ok(Reception::Refused(why)) => {
-                    let message = format!("the cluster does not take this node in: {why}");
-                    return Err(Failure::new(Code::Identity, message));
-                }
+                Ok(Reception::Refused(why)) => return Err(joins.refused(&why)),
                 Ok(Reception::Later(why)) | Err(why) => reasons.push(format!("{endpoint}: {why}")),
             }
         }
+        reasons.sort();
         let is_distrusted = |reason: &String| reason.contains("certificate");
         if !reasons.is_empty() && reasons.iter().all(is_distrusted) {
             let message = format!("cannot join: {}", reasons.join("; "));
@@ -209,27 +313,12 @@ pub(crate) async fn join(
                 .hint("the certificate must come from the CA of the cluster to join: `flotilla cert node` beside its ca.key"));
         }
         let reasons = reasons.join("; ");
-        if told != reasons {
+        if logged != reasons {
             tracing::warn!(reasons, "not joined yet; tried again every second");
-            told = reasons;
+            logged = reasons;
         }
         tokio::time::sleep(RETRY).await; // pace: between two rounds
     }
-}
-
-async fn ask(endpoint: &str, tls: &Tls, newcomer: &Newcomer) -> Result<Reception, String> {
-    let options = ClientOptions::new([endpoint], tls.clone());
-    let client = Client::connect(options)
-        .await
-        .map_err(|error| error.to_string())?;
-    let answer = client
-        .join(&newcomer.encode())
-        .await
-        .map_err(|error| error.to_string())?;
-    let reception = postcard::take_from_bytes(&answer);
-    let (reception, _later_fields) =
-        reception.map_err(|_| "another version of flotilla runs there".to_owned())?;
-    Ok(reception)
 }
 
 /// Receives a node that shows the certificate of `caller`.

@@ -342,7 +342,8 @@ pub const TABLE: &[OptionSpec] = &[
         form: SECRET,
         default: "",
         doc: "Password of the user `default` for Redis clients (AUTH). Prefer the file or environment: flags are \
-              visible in the process list. Default: none is asked for.",
+              visible in the process list. A line break at its end is part of the password, and the node warns about it. \
+              Default: none is asked for.",
         scope: Scope::Any,
         set: |o, v| nonempty(v).map(|v| o.resp.password = Some(v.to_string())),
     },

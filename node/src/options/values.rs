@@ -141,7 +141,17 @@ pub fn members(text: &str) -> Result<Vec<(NodeId, String)>, String> {
             .split_once('=')
             .ok_or_else(|| format!("`{part}` is not a member: write it like 1=host:port"))?;
         let node = NodeId(count(node.trim(), 1, u64::MAX)?);
-        if members.insert(node, host_port(at.trim())?).is_some() {
+        let at = host_port(at.trim())?;
+        if let Some((NodeId(other), _)) = members
+            .iter()
+            .find(|(other, known)| **other != node && **known == at)
+        {
+            return Err(format!(
+                "nodes {other} and {} have the same address, {at}",
+                node.0
+            ));
+        }
+        if members.insert(node, at).is_some() {
             return Err(format!("node {} is named twice", node.0));
         }
     }
@@ -334,6 +344,7 @@ mod tests {
             "0=a:1",
             "x=a:1",
             "1=a:1,1=b:2",
+            "1=a:1,2=a:1",
             "1=a b:3",
         ] {
             assert!(members(bad).is_err(), "{bad}");

@@ -181,6 +181,13 @@ impl MetaSync {
         let is_beginning = self.is_new && self.began.elapsed() < RIVALS_CALL;
         let told = reasons(links).find(|why| by_peer(why) && why.contains(disk_history::OTHER_FILE));
         if let Some(why) = told.filter(|_| !is_linked || is_beginning) {
+            let why = &match self.is_new {
+                true => format!(
+                    "its data directory was empty, but the cluster knows the node with data. Is `data_dir` the right \
+                     path, and is its disk mounted? The other node reports: {why}"
+                ),
+                false => why.to_owned(),
+            };
             if is_beginning {
                 self.cluster_file.give_up(why);
             }

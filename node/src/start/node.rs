@@ -10,6 +10,7 @@ use crate::cluster::admission::{Admission, Introduction};
 use crate::cluster::bootstrap::{self, Bootstrap};
 use crate::cluster::clocks::{Clocks, cluster_size, must_wait};
 use crate::cluster::cluster_file::{ClusterFile, Founding};
+use crate::cluster::departure;
 use crate::cluster::fitness::{Fault, Fitness};
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
@@ -126,6 +127,7 @@ impl Node {
         let opened = disk::open(&plan, &metrics)?;
         drop(progress); // a node that waits for a cluster says so itself
         let cluster_file = Arc::new(ClusterFile::open(&plan.options.data_dir, plan.options.node_id)?);
+        unjoined::check_new_address(&plan.options, &cluster_file)?;
         if !cluster_file.belongs() && !belong(&plan, &metrics, &opened, &cluster_file, patience)? {
             return Ok(None);
         }
@@ -523,6 +525,7 @@ impl Core {
         let until = stopped(stopping.clone());
         self.look_after_ranges(options, &gatherer, auto_split, gateways.handle(), until);
         gateways.handle().spawn(journal_writer.run());
+        (gateways.handle()).spawn(departure::log(self.told.fleet.subscribe(), id));
         self.confirm_births(gateways.handle());
         gateways.handle().spawn(async move {
             tokio::select! {

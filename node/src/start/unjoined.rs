@@ -1,11 +1,14 @@
 //! A node that belongs to no cluster yet: it joins one where it was told to, or begins one when somebody says `flotilla init`, as
 //! in CockroachDB. It never begins one by itself. Meanwhile it answers on its ports, and says what it waits for.
 //!
+//! Nodes that name each other in `--join` first elect one founder (`cluster/founder.rs`).
+//!
 //! To begin a cluster is one durable write of `cluster.json` here; the cluster's id is that of the CA. A node that lost its disk
 //! waits in the same way, but the nodes that know it call it, and then `init` is refused. If `init` came before the first of them
 //! called, the new cluster is given up: the node ends when it hears of them (`ranges/meta_sync.rs`).
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
+use crate::cluster::founder::{Election, Obstacle, Question};
 use crate::cluster::join::{self, Joins, Newcomer, Reception};
 use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
@@ -34,6 +37,10 @@ use transport_quic::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Repl
 const LOOK: Duration = Duration::from_millis(20);
 /// How long whoever said `init` may take to hear the answer.
 const GOODBYE: Duration = Duration::from_secs(1);
+/// The pause between two rounds of the election of a founder.
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// The part of the timeout of `init` that is left for the answer to reach the client.
+const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 /// What the log, `/readyz` and clients are told.
 const WHAT_TO_DO: &str = "this node belongs to no cluster yet: `flotilla init` begins one here, --join HOST:PORT (of a node that \
                           belongs to one) joins one";
@@ -91,6 +98,24 @@ pub(crate) fn wait(
     outcome
 }
 
+/// Fails if a node that does not join through `--join` advertises a new address at which another node answers.
+pub(crate) fn check_new_address(options: &NodeOptions, cluster_file: &ClusterFile) -> Result<(), Failure> {
+    let mut known = cluster_file.nodes();
+    if known.is_empty() {
+        known.extend(options.initial_cluster.iter().cloned());
+    }
+    if known
+        .get(&options.node_id)
+        .is_none_or(|known| *known == options.advertise)
+    {
+        return Ok(());
+    }
+    let runtime = Runtime::start(&format!("checking-{}", options.node_id.0))?;
+    let checked = runtime.handle().block_on(Joins::of(options)?.check_new_address());
+    runtime.stop(GOODBYE);
+    checked
+}
+
 /// Nodes of the cluster that this one's certificate is for, which call it by its id. They know it, so it has lost its disk, or
 /// never had it: a cluster begun here would be a second one with the same id.
 #[derive(Default)]
@@ -102,9 +127,10 @@ impl Callers {
         let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, _) = last.filter(|(_, at)| at.elapsed() < 2 * CALLS)?;
         Some(format!(
-            "node {} calls: it belongs to a cluster that knows this node, whose data directory is empty. No second cluster is begun \
-             here. Bring the directory back, or let the node come back as a new one: a certificate with an id that was never used, \
-             an empty directory, and --join HOST:PORT of a node of that cluster (docs/operations.md)",
+            "the data directory of this node is empty, but node {} belongs to a cluster that knows this node with data. \
+             No second cluster is founded here. Check that `data_dir` is the right path and that its disk is mounted. If the \
+             data is lost, start a new node instead, with a certificate for an unused ID and --join HOST:PORT of a node of \
+             that cluster (docs/operations.md)",
             node.0
         ))
     }
@@ -169,6 +195,8 @@ fn listen(
             cluster_file: cluster_file.clone(),
             joins,
             callers: callers.clone(),
+            election: Election::new(plan.options.node_id),
+            campaigning: tokio::sync::Mutex::default(),
         }),
         runtime: runtime.clone(),
     });
@@ -203,23 +231,70 @@ struct Beginner {
     cluster_file: Arc<ClusterFile>,
     joins: Joins,
     callers: Arc<Callers>,
+    election: Election,
+    /// Held while this node runs rounds of the election.
+    campaigning: tokio::sync::Mutex<()>,
 }
 
 impl Beginner {
-    /// Not while there is one that this node is about to join, or that it belonged to.
-    async fn begin(&self) -> Response<'static> {
+    /// Founds a cluster, unless this node joins one within `timeout` or belonged to one before.
+    async fn begin(&self, timeout: Duration) -> Response<'static> {
+        let has_joined = async {
+            while !self.cluster_file.belongs() {
+                tokio::time::sleep(LOOK).await; // pace: another task joins
+            }
+        };
+        let founded = tokio::select! {
+            biased;
+            () = has_joined => Ok(false),
+            founded = self.campaign(timeout) => founded.map(|()| true),
+        };
+        founded.map_or_else(
+            |why| Response::Rejected(Rejection::BadRequest(why)),
+            Response::Founded,
+        )
+    }
+
+    /// Runs rounds of the election until this node has founded a cluster. The error is the last reason why it has not.
+    async fn campaign(&self, timeout: Duration) -> Result<(), String> {
+        let deadline = Instant::now() + timeout.saturating_sub(ANSWER_MARGIN);
+        if let Some(why) = self.callers.objection().filter(|_| self.joins.is_empty()) {
+            return Err(why);
+        }
+        let _campaigning = self.campaigning.lock().await;
+        let mut outcome = self.round().await;
+        while let Err(obstacle) = &outcome
+            && !matches!(obstacle, Obstacle::Unwritten(_))
+        {
+            let again = async {
+                tokio::time::sleep(ROUND_PAUSE).await; // pace: between two rounds
+                self.round().await
+            };
+            match tokio::time::timeout_at(deadline.into(), again).await {
+                Ok(next) => outcome = next,
+                Err(_) => break,
+            }
+        }
+        outcome.map_err(|obstacle| obstacle.to_string())
+    }
+
+    /// Runs one round if this node is a candidate whose `init` has ended, because another node waits for it.
+    async fn resume(self: Arc<Self>) {
+        if let Ok(_campaigning) = self.campaigning.try_lock()
+            && self.election.is_candidate()
+            && let Err(obstacle) = self.round().await
+        {
+            tracing::debug!(%obstacle, "no cluster is founded yet");
+        }
+    }
+
+    async fn round(&self) -> Result<(), Obstacle> {
         if let Some(why) = self.callers.objection() {
-            return Response::Rejected(Rejection::BadRequest(why));
+            return Err(Obstacle::Known(why));
         }
-        if let Some((endpoint, _)) = self.joins.members().await.first() {
-            let why =
-                format!("{endpoint} belongs to a cluster already, which this node joins by itself (--join)");
-            return Response::Rejected(Rejection::BadRequest(why));
-        }
-        match self.cluster_file.found(&self.founding) {
-            Ok(()) => Response::Founded(true),
-            Err(failure) => Response::Rejected(Rejection::BadRequest(failure.to_string())),
-        }
+        self.election
+            .round(&self.joins, &self.cluster_file, &self.founding)
+            .await
     }
 }
 
@@ -240,13 +315,24 @@ impl ClientSink for Door {
         )
         .encode();
         let version = Version::of(&payload);
-        let response = match Call::read(&payload).map(|call| call.request) {
-            Ok(Request::Ping) => Response::Done,
-            Ok(Request::Join { .. }) => Response::Received(later.to_vec()),
-            Ok(Request::Init) => {
-                let beginner = self.beginner.clone();
+        let response = match Call::read(&payload).map(|call| (call.request, call.timeout_ms)) {
+            Ok((Request::Ping, _)) => Response::Done,
+            Ok((Request::Join { .. }, _)) => Response::Received(later.to_vec()),
+            Ok((Request::Inquire { question }, _)) => match self.beginner.election.answer(question.0) {
+                // A node that has just joined must not vote. The caller takes the dropped request for silence.
+                _ if self.beginner.cluster_file.belongs() => return,
+                Some((question, vote)) => {
+                    if question != Question::Identify {
+                        self.runtime.spawn(self.beginner.clone().resume());
+                    }
+                    Response::Inquired(vote)
+                }
+                None => Response::Rejected(Rejection::Refused(Reason::NoCluster)),
+            },
+            Ok((Request::Init, timeout_ms)) => {
+                let (beginner, timeout) = (self.beginner.clone(), Duration::from_millis(timeout_ms.into()));
                 self.runtime
-                    .spawn(async move { reply.send(beginner.begin().await.encode_in(version)) });
+                    .spawn(async move { reply.send(beginner.begin(timeout).await.encode_in(version)) });
                 return;
             }
             Ok(_) => Response::Rejected(Rejection::Refused(Reason::NoCluster)),

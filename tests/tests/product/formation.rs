@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 /// What `flotilla` prints for this line, as JSON, if it succeeds.
 fn ask(dir: &Path, node: &Node, line: &str) -> Result<Vec<Value>, String> {
@@ -137,7 +138,12 @@ fn a_cluster_begins_with_one_node_and_is_replicated_when_two_have_joined() {
     }
     all_serve(&cluster);
     all_move(&mut cluster);
+    let moved = Instant::now();
     all_serve(&cluster);
+    assert!(
+        moved.elapsed() < Duration::from_secs(14),
+        "the search through --join began late"
+    );
 }
 
 fn all_serve(cluster: &Cluster) {
@@ -289,7 +295,11 @@ fn who_does_not_belong_is_refused_with_the_reason() {
     let data = dir.join("data-3");
     let kept = dir.join("data-3-kept");
     std::fs::rename(&data, &kept).expect("it is moved away");
-    refused(&mut cluster.nodes[2], 72, &["known with another node file"]);
+    refused(
+        &mut cluster.nodes[2],
+        72,
+        &["data-3 of node 3 is empty", "is its disk mounted?"],
+    );
     std::fs::remove_dir_all(&data).expect("it is there");
     std::fs::rename(&kept, &data).expect("it is moved back");
     cluster.nodes[2].spawn();

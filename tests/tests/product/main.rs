@@ -15,6 +15,7 @@ mod files;
 mod formation;
 mod full_disk;
 mod incidents;
+mod joining;
 mod kill_nine;
 mod library;
 mod limits;
