@@ -208,6 +208,9 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
     // Its only voter can be moved as long as it is there.
     let can_go = |range: &Range| wish != Wish::Drain && range.voters().eq([id]) && is_up(picture, id);
     let mut ranges = verdict.ranges_needing(id);
+    if ranges.is_empty() {
+        ranges = shared_with_drained(picture, id);
+    }
     ranges.retain(|range| !picture.ranges.get(range).is_some_and(can_go));
     if ranges.is_empty() {
         return Ok(());
@@ -226,6 +229,24 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
         }
     };
     Err(conflict(why + &aside(&absent)).hint(hint))
+}
+
+/// Returns the ranges in the map that have no majority without this node and those that are draining already.
+///
+/// The verdict finds these, too, unless its survey is older than the map. The order's condition accepts every
+/// replica set in the map, so none of them may go unchecked.
+fn shared_with_drained(picture: &Picture, id: u64) -> Vec<u64> {
+    let may_stop = |home: &u64| {
+        let node = picture.nodes.get(home);
+        *home == id || node.is_some_and(|node| node.state == NodeState::Draining)
+    };
+    let is_idle = |range: u64| picture.running.iter().all(|it| it.planned.group.0 != range);
+    let shared = picture.ranges.iter().filter(|(number, range)| {
+        let (voters, stopping) = (range.voters().count(), range.voters().filter(may_stop).count());
+        let is_shared = stopping > 1 && range.voters().any(|home| home == id);
+        is_shared && !is_majority(voters - stopping, voters) && is_idle(**number)
+    });
+    shared.map(|(number, _)| *number).collect()
 }
 
 /// Why a node is not to be counted on; None: it is.

@@ -304,6 +304,22 @@ fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
 }
 
 #[test]
+fn a_survey_that_is_older_than_the_map_does_not_allow_a_drain() {
+    let meta = Meta::new();
+    meta.give(&of_node(1, Wish::Drain)).unwrap();
+    let drain = of_node(4, Wish::Drain);
+    assert!(weigh(&meta.picture(), &drain).is_ok());
+    let survey = crate::balance::redundancy::verdict(&meta.picture()).facts;
+    meta.report(2, 2, &[1, 2, 4]);
+    let picture = Picture {
+        facts: Some(std::sync::Arc::new(survey)),
+        ..meta.picture()
+    };
+    let why = weigh(&picture, &drain).unwrap_err().message;
+    assert!(why.starts_with("range 2 would have no majority"), "{why}");
+}
+
+#[test]
 fn background_work_does_not_make_an_order_start_again() {
     for order in orders() {
         let meta = Meta::new();
