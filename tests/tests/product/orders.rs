@@ -83,9 +83,7 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
             codes.contains(&0)
         });
         assert_ne!(codes, [0, 0], "both nodes were drained in round {round}");
-        let (winner, loser) = if codes[0] == 0 { (2, 3) } else { (3, 2) };
-        let refused = output(&cluster, 0, &format!("node drain {loser}"));
-        assert_eq!(refused.status.code(), Some(4), "{refused:?}");
+        let winner = if codes[0] == 0 { 2 } else { 3 };
         insist(&cluster, 0, &format!("node undrain {winner}"));
 
         let (ranges, is_paused) = (100 + round, round % 2 == 1);
@@ -101,6 +99,11 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
             rules["paused"] == is_paused && rules["ranges"] == ranges,
             "{rules}"
         );
+    }
+    insist(&cluster, 0, "node drain 2");
+    for line in ["node drain 3", "node decommission 3"] {
+        let refused = output(&cluster, 0, line);
+        assert_eq!(refused.status.code(), Some(4), "{refused:?}");
     }
 }
 
