@@ -131,7 +131,7 @@ fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_
             let remarks = row(&cluster, other, id).map(|row| row["remarks"].to_string());
             let remarks = remarks.unwrap_or_default();
             let seconds = remarks
-                .split("down for ")
+                .split("unreachable for ")
                 .nth(1)
                 .and_then(|rest| rest.split(' ').next());
             seconds.is_some_and(|seconds| seconds.parse::<u64>().expect("a number") >= 8)
@@ -221,6 +221,7 @@ fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
         "kv get" | "kv del" | "range locate" => &["a"],
         "range split" => &["--at k", "--at k", "--at q --dry-run"],
         "range add-replica" | "range merge" => &["2 --dry-run", "2 --wait"],
+        "range repair-clock" => &["2", "--all --dry-run"],
         "range remove-replica" => &["2 --node 1"],
         "range move-replica" => &["2 --from 1"],
         "range transfer-leader" => &["2 --to 1", "2 --to 1 --wait"],
