@@ -3,7 +3,7 @@
 
 use crate::limits::READ_BYTES;
 use crate::machine::{Queried, StateMachine};
-use crate::types::{Entry, EntryId, GroupId, Index, Instant, Outcome, Payload, Refusal, Stamp, Ticket};
+use crate::types::{Entry, EntryId, GroupId, Index, Instant, Outcome, Payload, Refusal, Stamp, Term, Ticket};
 use bytes::Bytes;
 use raft_core::{LeadershipChange, MemberChange, ReadGrant, ReadId, ReadPolicy, Refused, Replica};
 use std::collections::{BTreeMap, VecDeque};
@@ -150,6 +150,10 @@ impl Waiters {
         stamp: Stamp,
         answers: &mut Answers,
     ) -> u64 {
+        if !self.arriving.tickets.is_empty() && replica.is_leader() {
+            // A leader's log ends with an entry of its own term.
+            self.refuse_withdrawn(replica.last().term, answers);
+        }
         if self.arriving.tickets.is_empty() {
             return 0;
         }
@@ -164,6 +168,25 @@ impl Waiters {
         };
         self.arriving.tickets = tickets; // keeps its room
         taken
+    }
+
+    /// Refuses the proposals of this turn that their waiters do not allow in `term`, and keeps the order of the others.
+    fn refuse_withdrawn(&mut self, term: Term, answers: &mut Answers) {
+        let Arriving {
+            payloads, tickets, ..
+        } = &mut self.arriving;
+        let mut kept = 0;
+        for at in 0..tickets.len() {
+            let (ticket, _) = &tickets[at];
+            if ticket.sink.may_propose(ticket.number, term) {
+                tickets.swap(kept, at);
+                payloads.swap(kept, at);
+                kept += 1;
+            }
+        }
+        payloads.truncate(kept);
+        let withdrawn = tickets.split_off(kept);
+        self.refuse_proposals(withdrawn.into_iter(), Refusal::Overloaded, answers);
     }
 
     /// Remembers who waits for which position.

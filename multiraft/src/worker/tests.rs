@@ -25,6 +25,7 @@ mod members;
 mod rest;
 mod snapshots;
 mod splits;
+mod withdrawn;
 
 const NODES: usize = 3;
 const GROUP: GroupId = GroupId(1);
