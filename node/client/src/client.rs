@@ -546,10 +546,15 @@ impl Client {
     ) -> Result<Outstanding, Error> {
         loop {
             call.timeout_ms = node_timeout(deadline);
+            // Created first, so that it also sees a notification that arrives right after `enqueue`.
+            let settled = self.shared.settled.notified();
             match self.shared.enqueue(call, mark) {
                 Ok(outstanding) => return Ok(outstanding),
                 Err(NotQueued::Full) => return Err(Error::Refused(Reason::Overloaded)),
                 Err(NotQueued::Down) => self.wait_until_up(deadline).await?,
+                Err(NotQueued::BehindAbandoned) => {
+                    timeout_at(deadline, settled).await.map_err(|_| Error::TimedOut)?;
+                }
             }
         }
     }

@@ -1,12 +1,18 @@
 //! One connection with many outstanding calls. Callers append whole frames to a shared buffer and wait for their slot;
 //! one task writes what has gathered in few large writes, reads answers and hands them to the slots. When the
 //! connection is lost every slot is dropped, which tells its caller, and the task dials again.
+//!
+//! A node executes the calls of a connection in any order. So a write whose caller has stopped waiting keeps its slot until the
+//! node answers it, and later writes to the same key or tag wait for that answer. Otherwise the abandoned write could take effect
+//! after them.
 
 use crate::dial::{Dialer, Link};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, OUTSTANDING_MAX, QUEUE_BYTES_MAX, WRITE_BYTES_MAX};
-use crate::protocol::{Call, Mark, Request, Slice, Version};
+use crate::protocol::{Call, Mark, Operation, Request, Slice, Version};
 use bytes::{Bytes, BytesMut};
 use slab::Slab;
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -14,6 +20,8 @@ use tokio::sync::{Notify, oneshot, watch};
 pub(crate) struct Shared {
     queue: Mutex<Queue>,
     wake: Notify,
+    /// Notified when an abandoned write has ended.
+    pub(crate) settled: Notify,
     state: watch::Sender<State>,
 }
 
@@ -29,6 +37,8 @@ pub(crate) enum State {
 struct Queue {
     outgoing: BytesMut,
     waiting: Slab<Waiter>,
+    /// The number of unanswered, abandoned writes for each result of `written_by`.
+    abandoned: HashMap<u64, usize>,
     stamp: u32,
     up: bool,
     /// What the connected node speaks.
@@ -36,6 +46,13 @@ struct Queue {
 }
 
 impl Queue {
+    /// Records that the node has answered an abandoned write.
+    fn settle(&mut self, written: u64) {
+        if let Some(count @ 2..) = self.abandoned.remove(&written) {
+            self.abandoned.insert(written, count - 1);
+        }
+    }
+
     /// Calls are encoded only here, where the version is known: the next connection may lead to an older node.
     fn append(&mut self, call: &Call<'_>, mark: Option<Mark>, number: u64) {
         let Some(mark) = mark else {
@@ -55,6 +72,33 @@ impl Queue {
 struct Waiter {
     stamp: u32,
     answer: oneshot::Sender<Bytes>,
+    /// The result of `written_by` for the call.
+    written: Option<u64>,
+    is_abandoned: bool,
+}
+
+/// Returns a hash of the tag that `request` writes to, or of its key if that has no tag. Returns `None` if it writes no key.
+fn written_by(request: &Request<'_>) -> Option<u64> {
+    let Slice(key) = match request {
+        Request::Put { key, .. }
+        | Request::Delete { key }
+        | Request::Cas { key, .. }
+        | Request::PutWithTtl { key, .. }
+        | Request::CasWithTtl { key, .. }
+        | Request::Expire { key, .. }
+        | Request::Increment { key, .. } => key,
+        Request::DeleteMany { keys } => keys.first()?,
+        Request::Batch { operations } => match operations.first()? {
+            Operation::Put(key, _) | Operation::Delete(key) => key,
+        },
+        _ => return None,
+    };
+    let tag = key
+        .strip_prefix(b"{")
+        .and_then(|rest| rest.split(|byte| *byte == b'}').next());
+    let mut hasher = DefaultHasher::new();
+    hasher.write(tag.unwrap_or(key));
+    Some(hasher.finish())
 }
 
 /// Why a call was not queued. It definitely was not sent.
@@ -64,9 +108,11 @@ pub(crate) enum NotQueued {
     Down,
     /// Too much is waiting.
     Full,
+    /// The node has not answered an abandoned write to the same key or tag.
+    BehindAbandoned,
 }
 
-/// A call under way. Dropping it gives up the slot: a late answer is ignored.
+/// A call under way. After it is dropped, a late answer is ignored.
 pub(crate) struct Outstanding {
     shared: Arc<Shared>,
     number: u64,
@@ -81,12 +127,15 @@ impl Drop for Outstanding {
         }
         let mut queue = self.shared.lock();
         let (stamp, slot) = split(self.number);
-        if queue
-            .waiting
-            .get(slot)
-            .is_some_and(|waiter| waiter.stamp == stamp)
-        {
-            queue.waiting.remove(slot);
+        let Some(waiter) = queue.waiting.get_mut(slot).filter(|waiter| waiter.stamp == stamp) else {
+            return;
+        };
+        match waiter.written {
+            Some(written) => {
+                waiter.is_abandoned = true;
+                *queue.abandoned.entry(written).or_default() += 1;
+            }
+            None => drop(queue.waiting.remove(slot)),
         }
     }
 }
@@ -105,6 +154,7 @@ impl Shared {
         let queue = Queue {
             outgoing: BytesMut::new(),
             waiting: Slab::new(),
+            abandoned: HashMap::new(),
             stamp: 0,
             up: false,
             version: Version::One,
@@ -113,6 +163,7 @@ impl Shared {
         Shared {
             queue: Mutex::new(queue),
             wake: Notify::new(),
+            settled: Notify::new(),
             state,
         }
     }
@@ -139,6 +190,7 @@ impl Shared {
         mark: Option<Mark>,
     ) -> Result<Outstanding, NotQueued> {
         let (answer, receiver) = oneshot::channel();
+        let written = written_by(&call.request);
         let mut queue = self.lock();
         if !queue.up {
             return Err(NotQueued::Down);
@@ -146,9 +198,18 @@ impl Shared {
         if queue.outgoing.len() >= QUEUE_BYTES_MAX || queue.waiting.len() >= OUTSTANDING_MAX {
             return Err(NotQueued::Full);
         }
+        if written.is_some_and(|written| queue.abandoned.contains_key(&written)) {
+            return Err(NotQueued::BehindAbandoned);
+        }
         queue.stamp = queue.stamp.wrapping_add(1);
         let stamp = queue.stamp;
-        let number = number(stamp, queue.waiting.insert(Waiter { stamp, answer }));
+        let waiter = Waiter {
+            stamp,
+            answer,
+            written,
+            is_abandoned: false,
+        };
+        let number = number(stamp, queue.waiting.insert(waiter));
         let was_empty = queue.outgoing.is_empty();
         queue.append(call, mark, number);
         drop(queue);
@@ -178,8 +239,13 @@ impl Shared {
                 .get(slot)
                 .is_some_and(|waiter| waiter.stamp == stamp)
             {
+                let waiter = queue.waiting.remove(slot);
+                if let Some(written) = waiter.written.filter(|_| waiter.is_abandoned) {
+                    queue.settle(written);
+                    self.settled.notify_waiters();
+                }
                 // A caller that is gone has given up; nobody is told.
-                let _ = queue.waiting.remove(slot).answer.send(payload);
+                let _ = waiter.answer.send(payload);
             }
         }
     }
@@ -196,10 +262,12 @@ impl Shared {
         let mut queue = self.lock();
         queue.up = false;
         queue.outgoing.clear();
+        queue.abandoned.clear();
         let lost = std::mem::take(&mut queue.waiting);
         drop(queue);
         drop(lost);
         self.state.send_replace(State::Down(why));
+        self.settled.notify_waiters();
     }
 }
 
@@ -261,5 +329,43 @@ async fn read(shared: &Shared, mut receive: quinn::RecvStream, mut frames: crate
             }
         }
         shared.answer(&mut answers);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn delete(shared: &Arc<Shared>, key: &[u8]) -> Result<Outstanding, NotQueued> {
+        let call = Call {
+            timeout_ms: 1,
+            request: Request::Delete { key: Slice(key) },
+        };
+        shared.enqueue(&call, None)
+    }
+
+    #[test]
+    fn a_write_waits_until_the_abandoned_writes_of_its_tag_are_answered() {
+        let shared = Arc::new(Shared::new());
+        shared.up(Version::Two);
+        let concurrent = [b"{a}1", b"{a}2"].map(|key| delete(&shared, key).unwrap());
+        let numbers = concurrent.map(|abandoned| abandoned.number);
+        for number in numbers {
+            assert_eq!(delete(&shared, b"{a}3").err(), Some(NotQueued::BehindAbandoned));
+            shared.answer(&mut vec![(number, Bytes::new())]);
+        }
+        assert!(delete(&shared, b"{a}3").is_ok());
+        assert!(delete(&shared, b"{b}3").is_ok(), "other keys do not wait");
+    }
+
+    #[test]
+    fn a_new_connection_does_not_wait_for_the_writes_of_the_old_one() {
+        let shared = Arc::new(Shared::new());
+        shared.up(Version::Two);
+        drop(delete(&shared, b"key"));
+        assert_eq!(delete(&shared, b"key").err(), Some(NotQueued::BehindAbandoned));
+        shared.down("lost".to_owned());
+        shared.up(Version::Two);
+        assert!(delete(&shared, b"key").is_ok());
     }
 }
