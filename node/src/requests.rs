@@ -2,9 +2,12 @@
 //!
 //! A request goes straight into the inbox of this node's worker when this node leads its group, as far as is known, and otherwise
 //! to the node that does. A write is sent again only after a definite refusal; if its link or leader was lost after hand-over, it
-//! is `Unknown`. A read is also sent again when its outcome is unknown. A forwarded request is never forwarded again. Each
-//! forwarded request is a call of its own; the transport writes waiting calls in one go. If they were one request, all would wait
-//! for the slowest group.
+//! is `Unknown`. A read is also sent again when its outcome is unknown. Only the node that received a request from its
+//! client chooses where it goes. Each forwarded request is a call of its own; the transport writes waiting calls in one go. If they
+//! were one request, all would wait for the slowest group.
+//!
+//! **Failures.** `fence.rs` keeps a write of unknown outcome from taking effect after a later one. `overdue.rs` and `reach.rs`
+//! notice a silent leader and find its successor. `relay.rs` reaches a leader through another node when the direct link is cut.
 //!
 //! **Ranges that change.** A replica that does not hold a key answers `WrongRange` and nothing more. The node that answers a
 //! forwarded request adds the descriptors that it knows: of the group and of those right of it, where a split's children lie.
@@ -12,13 +15,17 @@
 //! was nothing new in it, after a wait. Callers never see it.
 
 mod divide;
+mod fence;
 mod forward;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod keeper;
 pub mod limits;
 mod open;
+mod overdue;
 mod parcels;
+mod reach;
+mod relay;
 mod timing;
 mod wire;
 
@@ -26,18 +33,22 @@ pub use forward::{Call, CallFailed, Done, Reply};
 
 use crate::kv::Failure;
 use crate::kv::answer::{failed, is_wrong_range};
+use crate::meta::command::FENCING_RULES;
 use crate::metrics::{Api, Code, Metrics, Op};
 use crate::service::{Kind, RangeRoute, Request, Service, Source, Target};
 use crate::slow::SlowLog;
 use crate::stages::WriteTrace;
 use crate::view::{Routes, View};
 use bytes::Bytes;
+use fence::{Checker, Fence, Issuer, Tenure};
 use forward::Arrived;
 use keeper::Keeper;
-use limits::{BACKOFF_MAX, BACKOFF_MIN, DEPOSED_PATIENCE, MOVES_AT_ONCE_MAX, WHOLE_BYTES_MAX};
-use multiraft::{AnswerSink, Event, GroupId, NodeId, Outcome, ReadPolicy, Refusal, Ticket};
-use open::{Open, Place, Table};
+use limits::{BACKOFF_MAX, BACKOFF_MIN, DEPOSED_PATIENCE, FORWARDED_BYTES_MAX, MOVES_AT_ONCE_MAX};
+use multiraft::{AnswerSink, Event, GroupId, NodeId, Outcome, ReadPolicy, Refusal, Term, Ticket};
+use open::{Attempt, Open, Place, Table};
+use overdue::Overdue;
 use parcels::{Arriving, Parcels};
+use reach::{Path, Reach};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -60,6 +71,8 @@ pub type Rules = Arc<dyn Fn(u16) -> bool + Send + Sync>;
 pub struct Wiring {
     /// This node.
     pub node: NodeId,
+    /// The number of this start of the node. A later start has a higher number.
+    pub incarnation: u64,
     /// Who serves what.
     pub view: View,
     /// This node's workers.
@@ -101,6 +114,10 @@ struct Shared {
     now: Now,
     /// Long answers to other nodes.
     parcels: Parcels,
+    issuer: Issuer,
+    checker: Checker,
+    reach: Mutex<Reach>,
+    overdue: Mutex<Overdue>,
     /// Unset: the first ones.
     rules: OnceLock<Rules>,
 }
@@ -134,6 +151,10 @@ impl Requests {
             worker_of: wiring.worker_of,
             now: wiring.now,
             parcels: Parcels::default(),
+            issuer: Issuer::new(wiring.node, wiring.incarnation),
+            checker: Checker::default(),
+            reach: Mutex::new(Reach::new(wiring.node)),
+            overdue: Mutex::default(),
             rules: OnceLock::new(),
         });
         let hears = Arc::downgrade(&shared);
@@ -162,9 +183,15 @@ impl Requests {
         assert!(self.shared.rules.set(rules).is_ok(), "set once");
     }
 
-    /// Tries a request that another node forwarded, here and nowhere else. Bytes that are no request get an empty
-    /// reply: what the sender wanted is not known, so neither is its outcome.
+    /// Handles a call of another node: executes a forwarded request here, or relays it to the node that it names. Malformed bytes
+    /// get an empty reply, which means that the outcome is unknown.
     pub fn serve(&self, request: Bytes, reply: Reply) {
+        if wire::is_ping(&request) {
+            return reply(wire::encode_pong(0));
+        }
+        if let Some(relayed) = wire::decode_relayed(&request) {
+            return self.shared.relay(relayed, reply);
+        }
         if let Some((number, start)) = wire::decode_more(&request) {
             let piece = self.shared.parcels.piece(number, start, (self.shared.now)());
             let piece = piece.map(|piece| wire::encode_outcome(&Outcome::Answered(piece)));
@@ -232,7 +259,7 @@ impl Service for Door {
     }
 
     fn allows(&self, rules: u16) -> bool {
-        self.shared.rules.get().is_some_and(|heeded| heeded(rules))
+        self.shared.allows(rules)
     }
 }
 
@@ -250,7 +277,7 @@ impl AnswerSink for Shared {
                 self.learn_leader(&open);
                 self.deliver(open, outcome);
             }
-            Outcome::Unknown if open.request.kind == Kind::Read => {
+            Outcome::Unknown if open.is_repeatable() => {
                 self.view
                     .routes()
                     .forget_leader(open.group, self.node_at(open.place));
@@ -264,9 +291,30 @@ impl AnswerSink for Shared {
             Outcome::Refused(refusal) => self.refused(open, refusal),
         }
     }
+
+    /// Returns `false` for a write that was given up while it waited for the worker.
+    fn may_propose(&self, number: u64, term: Term) -> bool {
+        let look = |open: &Open| (open.group, fence::is_absorb(&open.request.payload));
+        let open = self.table.peek(number, look);
+        open.is_some_and(|(group, is_absorb)| self.admit((group, term), None, is_absorb).is_ok())
+    }
 }
 
 impl Shared {
+    fn arc(&self) -> Arc<Shared> {
+        self.me.upgrade().expect("it lives while its methods run")
+    }
+
+    fn allows(&self, rules: u16) -> bool {
+        self.rules.get().is_some_and(|heeded| heeded(rules))
+    }
+
+    /// Checks a write that this node is about to propose. See [`Checker::admit`].
+    fn admit(&self, led: (GroupId, Term), fence: Option<Fence>, is_absorb: bool) -> Result<(), Tenure> {
+        let is_hosted = |group| self.view.of(group).is_some();
+        self.checker.admit(led, fence, is_absorb, is_hosted)
+    }
+
     fn submit(&self, api: Api, source: Source, request: Request, ticket: Ticket) {
         let submitted = (self.now)();
         let deadline = submitted + request.timeout;
@@ -283,6 +331,9 @@ impl Shared {
             deadline,
             refusals: 0,
             place: Place::Here,
+            attempt: Attempt::default(),
+            has_followed: false,
+            reroutes: 0,
         });
     }
 
@@ -302,15 +353,21 @@ impl Shared {
                 None => return self.wait_and_retry(open, Refusal::NoSuchGroup),
             },
         };
-        let Some(to) = self.choose(&routes, &open) else {
-            return self.refuse(open, Refusal::NoSuchGroup);
+        // A range that was merged away is in no route any more, so only its replicas can find it.
+        let nodes = routes.nodes(open.group);
+        let leader = match nodes {
+            [] => self.view.leader(open.group),
+            _ => routes.leader(open.group),
         };
+        if leader.is_none() && nodes.is_empty() {
+            return self.refuse(open, Refusal::NoSuchGroup);
+        }
+        let path = self.choose(leader, nodes, &open);
         drop(routes);
-        if to == self.node {
-            self.dispatch_here(open);
-        } else {
-            open.place = Place::At(to);
-            self.dispatch_to(to, open);
+        match path {
+            None => self.wait_and_retry(open, Refusal::NotLeader(None)),
+            Some(path) if path.to == self.node => self.dispatch_here(open),
+            Some(path) => self.dispatch_to(path, open),
         }
     }
 
@@ -320,16 +377,15 @@ impl Shared {
         self.dispatch(open);
     }
 
-    /// The known leader; without one, this node's own replica and then the others in turn. A range that was merged away is in no route
-    /// any more: what is left to do for it, only its replicas find.
-    fn choose(&self, routes: &Routes, open: &Open) -> Option<NodeId> {
-        if let Some(leader) = routes.leader(open.group) {
-            return Some(leader);
-        }
-        let nodes = routes.nodes(open.group);
-        let own = nodes.iter().position(|&node| node == self.node).unwrap_or(0);
-        let turn = (own + open.refusals as usize) % nodes.len().max(1);
-        nodes.get(turn).copied().or_else(|| self.view.leader(open.group))
+    /// Returns the path to the leader if it is known and reachable. Otherwise returns the path to a reachable replica: first this
+    /// node's own, and after each refusal the next one.
+    fn choose(&self, leader: Option<NodeId>, nodes: &[NodeId], open: &Open) -> Option<Path> {
+        let path_to = |node| self.path_to(node, open.group);
+        leader.and_then(path_to).or_else(|| {
+            let own = nodes.iter().position(|&node| node == self.node).unwrap_or(0);
+            let first = own + open.refusals as usize;
+            (first..first + nodes.len()).find_map(|turn| path_to(nodes[turn % nodes.len()]))
+        })
     }
 
     fn dispatch_here(&self, mut open: Open) {
@@ -342,36 +398,76 @@ impl Shared {
         }
     }
 
-    fn dispatch_to(&self, to: NodeId, open: Open) {
-        if open.request.payload.len() > WHOLE_BYTES_MAX {
+    fn dispatch_to(&self, path: Path, mut open: Open) {
+        open.place = Place::At(path.to);
+        if open.request.payload.len() > FORWARDED_BYTES_MAX {
             return self.refuse(open, Refusal::TooLarge);
         }
-        let item = Item {
-            kind: open.request.kind,
-            group: open.group,
-            payload: open.request.payload.clone(),
+        let (group, kind) = (open.group, open.request.kind);
+        // A relay only works when all nodes have the rules, even if this node has not learned that yet.
+        let is_fenced = kind == Kind::Write && (path.via.is_some() || self.allows(FENCING_RULES));
+        let fence = is_fenced.then(|| self.fence(path, group));
+        let is_inquiry = fence.is_some_and(|fence| fence.tenure == Tenure::UNKNOWN);
+        open.attempt = Attempt {
+            via: path.via,
+            is_inquiry,
+            is_deposed: false,
+        };
+        let payload = match is_inquiry {
+            true => Bytes::new(),
+            false => open.request.payload.clone(),
         };
         let number = match self.table.insert(open) {
             Ok(number) => number,
             Err(open) => return self.refuse(*open, Refusal::Overloaded),
         };
-        self.metrics.requests.forwarded.inc();
-        let ticket = self.ticket(number);
-        let shared = self.me.upgrade().expect("it lives while its methods run");
+        self.metrics.requests.forwarded.inc_by(u64::from(!is_inquiry));
+        let (shared, ticket) = (self.arc(), self.ticket(number));
         let done = Box::new(move |answered| match forward::result_of(answered) {
             CallResult::Ended(outcome) => ticket.answer(outcome),
-            CallResult::Begun(begun) => shared.fetch(to, Arriving::begin(&begun), ticket),
+            CallResult::Begun(begun) => shared.fetch((path, group), Arriving::begin(&begun), ticket),
             CallResult::Moved(known) => {
                 shared.view.learn(&known);
                 ticket.answer(Outcome::Answered(failed(Failure::WrongRange)));
             }
+            CallResult::Fenced(tenure) => shared.fenced(number, group, (path.to, tenure)),
         });
-        (self.call)(to, wire::encode_request(&item), done);
+        let item = Item {
+            kind,
+            group,
+            fence,
+            payload,
+        };
+        self.call_over(path, group, wire::encode_request(&item), done);
+    }
+
+    /// Returns the fence for a write along `path`. On an idle path the write first asks for the tenure, because a write that is
+    /// sent to a dead node has an unknown outcome, whereas the question can be repeated elsewhere.
+    fn fence(&self, path: Path, group: GroupId) -> Fence {
+        let is_idle = self.reach().is_idle(path, (self.now)());
+        self.issuer.issue(match is_idle {
+            true => Tenure::UNKNOWN,
+            false => self.issuer.tenure(group, path.to),
+        })
+    }
+
+    /// Records the tenure with which a leader rejected a write, and sends the write again unless it was given up.
+    fn fenced(&self, number: u64, group: GroupId, leader: (NodeId, Tenure)) {
+        let exists = |group| !self.view.routes().nodes(group).is_empty();
+        self.issuer.learn(group, leader, exists);
+        let Some(open) = self.table.take(number) else {
+            return;
+        };
+        self.learn_leader(&open);
+        match open.attempt.is_inquiry {
+            true => self.dispatch(open),
+            false => self.dispatch_again(open),
+        }
     }
 
     /// Fetches the rest of a long answer. None: what came is no part of one. It was answered, so without the rest the outcome is
     /// unknown, whatever the reason.
-    fn fetch(&self, from: NodeId, arriving: Option<Arriving>, ticket: Ticket) {
+    fn fetch(&self, (path, group): (Path, GroupId), arriving: Option<Arriving>, ticket: Ticket) {
         let Some(mut arriving) = arriving else {
             return ticket.answer(Outcome::Unknown);
         };
@@ -379,15 +475,15 @@ impl Shared {
             return ticket.answer(Outcome::Answered(arriving.into_bytes()));
         };
         let more = wire::encode_more(arriving.number, start);
-        let shared = self.me.upgrade().expect("it lives while its methods run");
+        let shared = self.arc();
         let done = Box::new(move |answered| {
             let is_piece = match forward::result_of(answered) {
                 CallResult::Ended(Outcome::Answered(piece)) => arriving.take(&piece),
                 _ => false,
             };
-            shared.fetch(from, is_piece.then_some(arriving), ticket);
+            shared.fetch((path, group), is_piece.then_some(arriving), ticket);
         });
-        (self.call)(from, more, done);
+        self.call_over(path, group, more, done);
     }
 
     /// Keeps a long answer for the node that asked; None: too many wait.
@@ -398,7 +494,7 @@ impl Shared {
     }
 
     fn ticket(&self, number: u64) -> Ticket {
-        let sink = self.me.upgrade().expect("it lives while its methods run");
+        let sink = self.arc();
         Ticket { sink, number }
     }
 
@@ -451,8 +547,8 @@ impl Shared {
         match refusal {
             Refusal::NotLeader(Some(leader)) if leader != asked => {
                 routes.learn_leader(open.group, Some(leader));
-                if open.refusals == 0 {
-                    open.refusals = 1;
+                if !open.has_followed && self.path_to(leader, open.group).is_some() {
+                    (open.has_followed, open.refusals) = (true, open.refusals.max(1));
                     return self.dispatch_again(open);
                 }
             }
@@ -470,6 +566,7 @@ impl Shared {
 
     fn wait_and_retry(&self, mut open: Open, refusal: Refusal) {
         open.refusals += 1;
+        open.has_followed = false;
         open.place = Place::Waiting(refusal);
         let when = (self.now)() + backoff(open.refusals);
         if when >= open.deadline {
@@ -499,6 +596,7 @@ impl Shared {
     /// Gives up what is past its deadline; returns how many requests and long answers remain.
     fn sweep(&self) -> usize {
         let now = (self.now)();
+        self.check_overdue(now);
         let (expired, left) = self.table.take_expired(now);
         for open in expired {
             self.give_up(open, Refusal::NotLeader(None));
@@ -511,10 +609,10 @@ impl Shared {
         if let Place::At(silent) = open.place {
             self.view.routes().forget_leader(open.group, silent);
         }
-        match (open.place, open.request.kind) {
-            (Place::Waiting(refusal), _) => self.refuse(open, refusal),
-            (Place::Here | Place::At(_), Kind::Read) => self.refuse(open, refusal),
-            (Place::Here | Place::At(_), Kind::Write) => self.deliver(open, Outcome::Unknown),
+        match open.place {
+            Place::Waiting(refusal) => self.refuse(open, refusal),
+            Place::Here | Place::At(_) if open.is_repeatable() => self.refuse(open, refusal),
+            Place::Here | Place::At(_) => self.deliver(open, Outcome::Unknown),
         }
     }
 
@@ -524,6 +622,9 @@ impl Shared {
     }
 
     fn deliver(&self, open: Open, outcome: Outcome) {
+        if outcome == Outcome::Unknown && open.path().is_some() {
+            self.issuer.abandon();
+        }
         self.metrics.requests.inflight.dec();
         let way = Way {
             api: open.api,
@@ -591,6 +692,8 @@ fn code_of(outcome: &Outcome) -> Code {
     }
 }
 
+#[cfg(test)]
+mod cluster_tests;
 #[cfg(test)]
 mod long_tests;
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! This happens when a range answers `WrongRange`. Gateways batch keys by the ranges that they know, and need not notice that
 //! those were old. Commands that count or flush name a span of keys, so that they can be cut as well.
 
-use super::open::{Open, Place};
+use super::open::{Attempt, Open, Place};
 use super::{Routes, Shared};
 use crate::kv::{Answer, Command, Query, Slice};
 use crate::service::{Kind, RangeRoute, Request, Target};
@@ -161,6 +161,9 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
             deadline,
             refusals: 0,
             place: Place::Here,
+            attempt: Attempt::default(),
+            has_followed: false,
+            reroutes: 0,
         });
     }
 }

@@ -1,6 +1,7 @@
 //! Both ends of forwarding: what a call to another node is, and where the answer of a request that another node sent here goes.
 
 use super::Shared;
+use super::fence::{self, Fence, Tenure};
 use super::limits::WHOLE_BYTES_MAX;
 use super::open::Place;
 use super::timing::Way;
@@ -10,8 +11,8 @@ use crate::kv::answer::{failed, is_wrong_range};
 use crate::metrics::Api;
 use crate::service::{Kind, Source};
 use bytes::Bytes;
-use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Ticket};
-use std::sync::{Arc, Mutex, PoisonError};
+use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Term, Ticket};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 /// How a call to another node failed.
@@ -47,6 +48,9 @@ pub(super) struct Arrived {
     reply: Mutex<Option<Reply>>,
     group: GroupId,
     kind: Kind,
+    fence: Option<Fence>,
+    /// The leader's tenure, if the write was rejected because of its fence.
+    rejected: OnceLock<Tenure>,
     payload: Bytes,
     started: Instant,
     shared: Arc<Shared>,
@@ -59,6 +63,8 @@ impl Arrived {
             reply: Mutex::new(Some(reply)),
             group: item.group,
             kind: item.kind,
+            fence: item.fence,
+            rejected: OnceLock::new(),
             payload: item.payload.clone(),
             started: (shared.now)(),
             shared,
@@ -105,9 +111,21 @@ impl AnswerSink for Arrived {
             dispatched: self.started,
             place: Place::Here,
         };
-        self.shared.note_end(&way, &outcome);
+        // Questions about the leader have no payload. Neither they nor rejected fences count as requests.
+        if !self.payload.is_empty() && self.rejected.get().is_none() {
+            self.shared.note_end(&way, &outcome);
+        }
         let reply = self.reply.lock().unwrap_or_else(PoisonError::into_inner).take();
         let reply = reply.expect("a ticket is answered once");
-        reply(self.encode(&outcome));
+        reply(match self.rejected.get() {
+            Some(tenure) => wire::encode_fenced(*tenure),
+            None => self.encode(&outcome),
+        });
+    }
+
+    fn may_propose(&self, _number: u64, term: Term) -> bool {
+        let is_absorb = fence::is_absorb(&self.payload);
+        let admitted = self.shared.admit((self.group, term), self.fence, is_absorb);
+        admitted.map_err(|tenure| self.rejected.set(tenure)).is_ok()
     }
 }

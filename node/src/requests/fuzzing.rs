@@ -1,13 +1,15 @@
 //! Forwarded requests and their outcomes as functions of bytes; see `crate::fuzzing`.
 
+use super::fence::{Issuer, Tenure};
 use super::wire::{
-    Beginning, CallResult, Item, decode_more, decode_request, decode_result, encode_begun, encode_more,
-    encode_moved, encode_outcome, encode_request,
+    Beginning, CallResult, Item, Relayed, decode_more, decode_pong, decode_relayed, decode_request,
+    decode_result, encode_begun, encode_fenced, encode_more, encode_moved, encode_outcome, encode_ping,
+    encode_pong, encode_relayed, encode_request,
 };
 use crate::descriptor::RangeDescriptor;
 use crate::service::Kind;
 use bytes::Bytes;
-use multiraft::{GroupId, NodeId, Outcome, Refusal, ReplicaId};
+use multiraft::{GroupId, NodeId, Outcome, Refusal, ReplicaId, Term};
 use std::collections::BTreeMap;
 
 /// A forwarded request, or the outcome of one.
@@ -21,12 +23,25 @@ pub fn forwarded(data: &[u8]) -> bool {
     if let Some((number, start)) = more {
         assert_eq!(decode_more(&encode_more(number, start)), more);
     }
+    let relayed = decode_relayed(&data);
+    if let Some(relayed) = &relayed {
+        assert_eq!(
+            encode_relayed(relayed),
+            data,
+            "relayed requests have one form only"
+        );
+    }
+    let pong = decode_pong(&data);
+    if let Some(relays) = pong {
+        assert_eq!(encode_pong(relays), data, "pongs have one form only");
+    }
     let result = decode_result(data);
     if let Ok(result) = &result {
         let again = decode_result(match result {
             CallResult::Ended(outcome) => encode_outcome(outcome),
             CallResult::Moved(known) => encode_moved(known),
             CallResult::Begun(begun) => encode_begun(begun),
+            CallResult::Fenced(tenure) => encode_fenced(*tenure),
         });
         assert_eq!(
             again.as_ref(),
@@ -34,7 +49,7 @@ pub fn forwarded(data: &[u8]) -> bool {
             "what is read can be written and read again"
         );
     }
-    request.is_ok() || more.is_some() || result.is_ok()
+    request.is_ok() || more.is_some() || relayed.is_some() || pong.is_some() || result.is_ok()
 }
 
 /// Requests and outcomes.
@@ -43,6 +58,7 @@ pub fn forwarded_seeds() -> Vec<Vec<u8>> {
     let item = |kind| Item {
         kind,
         group: GroupId(300),
+        fence: None,
         payload: payload.clone(),
     };
     let outcomes = [
@@ -66,10 +82,31 @@ pub fn forwarded_seeds() -> Vec<Vec<u8>> {
         length: 20 << 20,
         first: payload.clone(),
     });
+    let tenure = Tenure {
+        term: Term(6),
+        merges: 1,
+    };
+    let fenced = encode_request(&Item {
+        fence: Some(Issuer::new(NodeId(2), 5).issue(tenure)),
+        ..item(Kind::Write)
+    });
+    let relayed = encode_relayed(&Relayed {
+        to: NodeId(3),
+        group: GroupId(300),
+        relays_left: 1,
+        request: fenced.clone(),
+    });
     requests
         .into_iter()
         .chain(outcomes)
         .chain([moved, begun, encode_more(7, 4 << 20)])
+        .chain([
+            fenced,
+            encode_fenced(tenure),
+            relayed,
+            encode_ping(),
+            encode_pong(1),
+        ])
         .map(|bytes| bytes.to_vec())
         .collect()
 }

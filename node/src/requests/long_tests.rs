@@ -1,6 +1,6 @@
 //! Answers that are longer than one message between nodes.
 
-use super::limits::PARCELS_BYTES_MAX;
+use super::limits::{PARCELS_BYTES_MAX, WHOLE_BYTES_MAX};
 use super::*;
 use crate::descriptor::RangeDescriptor;
 use crate::kv::Answer;
@@ -37,6 +37,7 @@ fn requests(node: u64, push: Push, call: Call) -> Requests {
     view.learn(&[range]);
     Requests::start(Wiring {
         node: NodeId(node),
+        incarnation: 1,
         view,
         push,
         call,
@@ -58,6 +59,9 @@ fn forwarded(kind: Kind, length: usize, lost: Option<usize>) -> (Outcome, Reques
     let leader = requests(2, push, Arc::new(|_, _, _| panic!("it forwards nothing")));
     let (there, calls) = (leader.clone(), AtomicUsize::new(0));
     let call: Call = Arc::new(move |_, request, done| {
+        if wire::is_ping(&request) {
+            return done(Ok(wire::encode_pong(0)));
+        }
         let number = calls.fetch_add(1, Ordering::Relaxed);
         let reply: Reply = Box::new(move |bytes| {
             assert!(bytes.len() <= transport_quic::limits::CALL_BYTES_MAX);
@@ -98,7 +102,7 @@ fn a_request_that_fits_into_no_call_is_refused_at_once() {
     let request = Request {
         target: Target::Key(Bytes::from_static(b"k")),
         kind: Kind::Write,
-        payload: vec![0; WHOLE_BYTES_MAX + 1].into(),
+        payload: vec![0; FORWARDED_BYTES_MAX + 1].into(),
         timeout: WAIT,
     };
     let sink = Arc::new(Gateway(Mutex::new(to_answers)));

@@ -2,6 +2,7 @@
 //! that each is answered exactly once.
 
 use super::limits::{OPEN_PER_SHARD_MAX, SHARDS};
+use super::reach::Path;
 use crate::metrics::Api;
 use crate::service::{Kind, Request, Source};
 use multiraft::{GroupId, NodeId, Refusal, Ticket};
@@ -51,9 +52,40 @@ pub(super) struct Open {
     pub(super) refusals: u32,
     /// Where it is.
     pub(super) place: Place,
+    /// Details of the last time that it was forwarded.
+    pub(super) attempt: Attempt,
+    /// Whether it has gone straight to a leader that a refusal named, without waiting since.
+    pub(super) has_followed: bool,
+    /// How often it was repeated because its path became silent.
+    pub(super) reroutes: u8,
+}
+
+/// How a request was forwarded.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Attempt {
+    /// The relay that it was sent to, if any.
+    pub(super) via: Option<NodeId>,
+    /// Whether a write was sent without its payload, only to ask for the leader's tenure. Such an attempt has no effect.
+    pub(super) is_inquiry: bool,
+    /// Whether another node has been found to lead the group since.
+    pub(super) is_deposed: bool,
 }
 
 impl Open {
+    /// Returns the path on which the request was forwarded, or `None` if it is on this node.
+    pub(super) fn path(&self) -> Option<Path> {
+        let via = self.attempt.via;
+        match self.place {
+            Place::At(to) => Some(Path { to, via }),
+            Place::Here | Place::Waiting(_) => None,
+        }
+    }
+
+    /// Returns `true` if the current attempt changes nothing, so that the request may be sent again without its response.
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.request.kind == Kind::Read || self.is_away() && self.attempt.is_inquiry
+    }
+
     fn is_away(&self) -> bool {
         matches!(self.place, Place::At(_))
     }
@@ -92,6 +124,35 @@ impl Table {
         self.shard(number as usize % SHARDS).take(number)
     }
 
+    /// Returns what `look` returns for an open request, or `None` if the request was taken out.
+    pub(super) fn peek<T>(&self, number: u64, look: impl FnOnce(&Open) -> T) -> Option<T> {
+        let mut shard = self.shard(number as usize % SHARDS);
+        shard.slot(number)?.1.open.as_ref().map(look)
+    }
+
+    /// Calls `visit` for each request that another node has.
+    pub(super) fn visit_away(&self, mut visit: impl FnMut(&Open)) {
+        for shard in (0..SHARDS)
+            .map(|shard| self.shard(shard))
+            .filter(|shard| shard.away > 0)
+        {
+            let open = shard.slots.iter().filter_map(|slot| slot.open.as_ref());
+            open.filter(|open| open.is_away()).for_each(&mut visit);
+        }
+    }
+
+    /// Takes out the requests that another node has and for which `wanted` returns `true`.
+    pub(super) fn take_away(&self, wanted: impl Fn(&Open) -> bool) -> Vec<Open> {
+        let mut taken = Vec::new();
+        for mut shard in (0..SHARDS)
+            .map(|shard| self.shard(shard))
+            .filter(|shard| shard.away > 0)
+        {
+            shard.take_where(|open| open.is_away() && wanted(open), &mut taken);
+        }
+        taken
+    }
+
     /// Takes every request out whose deadline has passed. Returns them and how many remain.
     pub(super) fn take_expired(&self, now: Instant) -> (Vec<Open>, usize) {
         let (mut expired, mut left) = (Vec::new(), 0);
@@ -103,7 +164,8 @@ impl Table {
         (expired, left)
     }
 
-    /// Of a group's requests that another node than its leader was asked for, takes the reads out; writes wait there until then at most.
+    /// Takes out the repeatable requests of `group` that are at another node than `leader`. The writes at such a node stay open,
+    /// but no longer than `until`.
     pub(super) fn recall(&self, group: GroupId, leader: NodeId, until: Instant) -> Vec<Open> {
         let mut taken = Vec::new();
         let mut shard = self.shard(group.0 as usize % SHARDS);
@@ -112,11 +174,11 @@ impl Table {
             let is_elsewhere =
                 |open: &Open| open.group == group && open.is_away() && open.place != Place::At(leader);
             let open = shard.slots.iter_mut().filter_map(|slot| slot.open.as_mut());
-            for write in open.filter(|open| is_elsewhere(open) && open.request.kind == Kind::Write) {
+            for write in open.filter(|open| is_elsewhere(open) && !open.is_repeatable()) {
+                write.attempt.is_deposed = true;
                 write.deadline = write.deadline.min(until);
             }
-            let is_read = |open: &Open| is_elsewhere(open) && open.request.kind == Kind::Read;
-            shard.take_where(is_read, &mut taken);
+            shard.take_where(|open| is_elsewhere(open) && open.is_repeatable(), &mut taken);
         }
         taken
     }
@@ -152,15 +214,18 @@ impl Shard {
         Ok(u64::from(slot.generation) << (INDEX_BITS + SHARD_BITS) | (index as u64) << SHARD_BITS)
     }
 
-    fn take(&mut self, number: u64) -> Option<Open> {
+    /// Returns the slot that `number` names, with its index, unless the slot has been released since.
+    fn slot(&mut self, number: u64) -> Option<(u32, &mut Slot)> {
         let index = (number >> SHARD_BITS) as u32 & ((1 << INDEX_BITS) - 1);
         let slot = self.slots.get_mut(index as usize)?;
-        if u64::from(slot.generation) != number >> (INDEX_BITS + SHARD_BITS) {
-            return None;
-        }
+        (u64::from(slot.generation) == number >> (INDEX_BITS + SHARD_BITS)).then_some((index, slot))
+    }
+
+    fn take(&mut self, number: u64) -> Option<Open> {
+        let (index, slot) = self.slot(number)?;
         let open = slot.open.take()?;
-        self.away -= usize::from(open.is_away());
         slot.generation = slot.generation.wrapping_add(1);
+        self.away -= usize::from(open.is_away());
         self.free.push(index);
         Some(open)
     }

@@ -92,6 +92,9 @@ impl Cluster {
     /// What another node replies.
     fn reply(&self, request: Bytes) -> Bytes {
         let item = decode_request(request).unwrap();
+        if item.payload.is_empty() {
+            return refusal(Refusal::NotLeader(None)); // a ping, or a search for the leader
+        }
         let answer = self.run(item.group, item.kind, &item.payload);
         if !is_wrong_range(&answer) {
             return encode_outcome(&Outcome::Answered(answer));
@@ -125,6 +128,7 @@ impl Cluster {
         let cluster = self.clone();
         Requests::start(Wiring {
             node: HERE,
+            incarnation: 1,
             view,
             push: Arc::new(|_, _| unreachable!("no replica lives here")),
             call: Arc::new(move |_, request, done| done(Ok(cluster.reply(request)))),
@@ -340,6 +344,7 @@ fn a_forwarded_request_is_answered_with_what_this_node_knows() {
     view.learn(&[left.clone(), right.clone()]);
     let node = Requests::start(Wiring {
         node: HERE,
+        incarnation: 1,
         view,
         push: Arc::new(move |_, event| match event {
             Event::Propose {
@@ -363,6 +368,7 @@ fn a_forwarded_request_is_answered_with_what_this_node_knows() {
     let item = Item {
         kind: Kind::Write,
         group: GroupId(2),
+        fence: None,
         payload: Command::Put { key, value }.encode(),
     };
     let (sender, receiver) = channel();

@@ -10,24 +10,46 @@
 //! An answer that is too long for one message comes with code 10: in place of the node its number, then `length u64` and the first
 //! piece. The others are asked for with kind 2 (in place of the group that number, then `start u64`), and come as answers. An older
 //! node takes code 10 for garbage and the outcome for unknown, as it does when a long answer does not come at all.
+//!
+//! These forms need `FENCING_RULES`. An older node replies to them with no bytes.
+//!
+//! ```text
+//! fenced write:    1 | kind 3 | group u64 | origin u64 | incarnation u64 | abandoned u64 | term u64 | merges u64 | payload
+//! its rejection:   1 | code 11 | term u64 | merges u64
+//! relayed request: 1 | kind 4 | destination u64 | group u64 | relays left u8 | request
+//! ```
+//! A ping is an empty read of group 0, which does not exist, so an older node refuses it. A newer node responds with code 12, and
+//! each relay adds one to the number in place of the node.
 
-use super::limits::{MOVED_RANGES_MAX, SLICE_BYTES_MIN};
+use super::fence::{Era, Fence, Tenure};
+use super::limits::{MOVED_RANGES_MAX, RELAYS_MAX, SLICE_BYTES_MIN};
 use crate::descriptor::RangeDescriptor;
 use crate::service::Kind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use multiraft::{GroupId, NodeId, Outcome, Refusal};
+use multiraft::{GroupId, NodeId, Outcome, Refusal, Term};
 
 const FORMAT: u8 = 1;
 /// The kind of a request for another piece.
 const MORE: u8 = 2;
+/// The kind of a write with a fence.
+const FENCED_WRITE: u8 = 3;
+/// The kind of a request that is to be passed on.
+const RELAYED: u8 = 4;
 /// Bytes before the variable part.
 pub(super) const HEAD: usize = 1 + 1 + 8;
+/// The length of an encoded fence.
+pub(super) const FENCE_BYTES: usize = 5 * 8;
+/// The number of bytes that precede a request on its way to a relay.
+pub(super) const RELAY_HEAD: usize = HEAD + 8 + 1;
+const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// One forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) group: GroupId,
+    /// `None` for a read, and for a write in a cluster that has older nodes.
+    pub(super) fence: Option<Fence>,
     pub(super) payload: Bytes,
 }
 
@@ -37,22 +59,92 @@ pub(super) struct Item {
 pub(super) struct Malformed;
 
 pub(super) fn encode_request(item: &Item) -> Bytes {
-    let kind = match item.kind {
-        Kind::Read => 0,
-        Kind::Write => 1,
-    };
-    encode(kind, item.group.0, &item.payload)
+    match (item.kind, item.fence) {
+        (Kind::Read, _) => encode(0, item.group.0, &item.payload),
+        (Kind::Write, None) => encode(1, item.group.0, &item.payload),
+        (Kind::Write, Some(Fence { origin, era, tenure })) => {
+            let fence = [
+                origin.0,
+                era.incarnation,
+                era.abandoned,
+                tenure.term.0,
+                tenure.merges,
+            ];
+            let fence = fence.map(u64::to_le_bytes);
+            encode_parts(FENCED_WRITE, item.group.0, &[fence.as_flattened(), &item.payload])
+        }
+    }
 }
 
 pub(super) fn decode_request(bytes: Bytes) -> Result<Item, Malformed> {
-    let (kind, group, payload) = decode(bytes)?;
-    let kind = match kind {
-        0 => Kind::Read,
-        1 => Kind::Write,
+    let (kind, group, mut payload) = split_head(bytes)?;
+    let (kind, fence) = match kind {
+        0 => (Kind::Read, None),
+        1 => (Kind::Write, None),
+        FENCED_WRITE => (Kind::Write, Some(take_fence(&mut payload)?)),
         _ => return Err(Malformed),
     };
-    let group = GroupId(group);
-    Ok(Item { kind, group, payload })
+    Ok(Item {
+        kind,
+        group: GroupId(group),
+        fence,
+        payload: unpinned(payload),
+    })
+}
+
+fn take_fence(bytes: &mut Bytes) -> Result<Fence, Malformed> {
+    Ok(Fence {
+        origin: NodeId(take_u64(bytes)?),
+        era: Era {
+            incarnation: take_u64(bytes)?,
+            abandoned: take_u64(bytes)?,
+        },
+        tenure: Tenure {
+            term: Term(take_u64(bytes)?),
+            merges: take_u64(bytes)?,
+        },
+    })
+}
+
+fn take_u64(bytes: &mut Bytes) -> Result<u64, Malformed> {
+    bytes.try_get_u64_le().map_err(|_| Malformed)
+}
+
+/// A request that the receiver is to pass on to another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Relayed {
+    pub(super) to: NodeId,
+    /// The request's group, whose replicas are the first candidates for a further relay.
+    pub(super) group: GroupId,
+    /// The number of further relays that the request may pass.
+    pub(super) relays_left: u8,
+    /// The encoded request, which is not itself a relayed one.
+    pub(super) request: Bytes,
+}
+
+pub(super) fn encode_relayed(relayed: &Relayed) -> Bytes {
+    let group = relayed.group.0.to_le_bytes();
+    encode_parts(
+        RELAYED,
+        relayed.to.0,
+        &[&group, &[relayed.relays_left], &relayed.request],
+    )
+}
+
+/// Returns `None` if the bytes are another kind of request, or malformed.
+pub(super) fn decode_relayed(bytes: &Bytes) -> Option<Relayed> {
+    if bytes.get(1) != Some(&RELAYED) {
+        return None;
+    }
+    let (_, to, mut request) = decode(bytes.clone()).ok()?;
+    let (group, relays_left) = (take_u64(&mut request).ok()?, request.try_get_u8().ok()?);
+    let is_request = matches!(request[..], [FORMAT, kind, ..] if kind != RELAYED);
+    (is_request && relays_left < RELAYS_MAX).then_some(Relayed {
+        to: NodeId(to),
+        group: GroupId(group),
+        relays_left,
+        request,
+    })
 }
 
 /// Asks for the piece of a long answer that begins at this byte.
@@ -89,12 +181,50 @@ pub(super) enum CallResult {
     Begun(Beginning),
     /// Nothing was done: the key is served elsewhere. What that node knows.
     Moved(Vec<RangeDescriptor>),
+    /// The node leads the group with this tenure, and rejected the write because of its fence.
+    Fenced(Tenure),
 }
 
 /// The code of `CallResult::Moved`.
 const MOVED: u8 = 9;
 /// The code of `CallResult::Begun`.
 const BEGUN: u8 = 10;
+/// The code of `CallResult::Fenced`.
+const FENCED: u8 = 11;
+/// The code of the response to a ping.
+const PONG: u8 = 12;
+
+pub(super) fn encode_fenced(tenure: Tenure) -> Bytes {
+    encode(FENCED, tenure.term.0, &tenure.merges.to_le_bytes())
+}
+
+fn decode_fenced(bytes: Bytes) -> Result<Tenure, Malformed> {
+    let (_, term, mut body) = decode(bytes)?;
+    Ok(Tenure {
+        term: Term(term),
+        merges: take_u64(&mut body)?,
+    })
+}
+
+pub(super) fn encode_ping() -> Bytes {
+    Bytes::from_static(&PING)
+}
+
+pub(super) fn is_ping(bytes: &[u8]) -> bool {
+    bytes == PING
+}
+
+pub(super) fn encode_pong(relays: u8) -> Bytes {
+    encode(PONG, relays.into(), &[])
+}
+
+/// Returns the number of relays that the response to a ping has passed, or `None` for any other bytes.
+pub(super) fn decode_pong(bytes: &[u8]) -> Option<u8> {
+    match bytes {
+        [FORMAT, PONG, relays, 0, 0, 0, 0, 0, 0, 0] => Some(*relays),
+        _ => None,
+    }
+}
 
 pub(super) fn encode_begun(begun: &Beginning) -> Bytes {
     encode_parts(BEGUN, begun.number, &[&begun.length.to_le_bytes(), &begun.first])
@@ -127,6 +257,9 @@ pub(super) fn decode_result(bytes: Bytes) -> Result<CallResult, Malformed> {
     }
     if bytes.get(1) == Some(&BEGUN) {
         return decode_begun(bytes).map(CallResult::Begun);
+    }
+    if bytes.get(1) == Some(&FENCED) {
+        return decode_fenced(bytes).map(CallResult::Fenced);
     }
     decode_outcome(bytes).map(CallResult::Ended)
 }
@@ -198,16 +331,25 @@ fn encode_parts(code: u8, id: u64, parts: &[&[u8]]) -> Bytes {
     out.freeze()
 }
 
-/// Small bodies are copied: a slice would pin the network buffer it came in for as long as the log keeps the entry.
-fn decode(mut bytes: Bytes) -> Result<(u8, u64, Bytes), Malformed> {
+fn decode(bytes: Bytes) -> Result<(u8, u64, Bytes), Malformed> {
+    let (code, id, body) = split_head(bytes)?;
+    Ok((code, id, unpinned(body)))
+}
+
+fn split_head(mut bytes: Bytes) -> Result<(u8, u64, Bytes), Malformed> {
     if bytes.len() < HEAD || bytes.get_u8() != FORMAT {
         return Err(Malformed);
     }
     let (code, id) = (bytes.get_u8(), bytes.get_u64_le());
-    if bytes.len() < SLICE_BYTES_MIN {
-        bytes = Bytes::copy_from_slice(&bytes);
-    }
     Ok((code, id, bytes))
+}
+
+/// Copies a small body, because a slice would pin its network buffer for as long as the log keeps the entry.
+fn unpinned(body: Bytes) -> Bytes {
+    match body.len() < SLICE_BYTES_MIN {
+        true => Bytes::copy_from_slice(&body),
+        false => body,
+    }
 }
 
 #[cfg(test)]
@@ -218,12 +360,62 @@ mod tests {
         let item = |kind, group, payload: Vec<u8>| Item {
             kind,
             group: GroupId(group),
+            fence: None,
             payload: payload.into(),
         };
         vec![
             item(Kind::Read, 2, Vec::new()),
             item(Kind::Write, u64::MAX, vec![7; 2 * SLICE_BYTES_MIN]),
+            Item {
+                fence: Some(FENCE),
+                ..item(Kind::Write, 3, vec![8; 5])
+            },
         ]
+    }
+
+    const FENCE: Fence = Fence {
+        origin: NodeId(1),
+        era: Era {
+            incarnation: 2,
+            abandoned: 3,
+        },
+        tenure: Tenure {
+            term: Term(4),
+            merges: 5,
+        },
+    };
+
+    #[test]
+    fn a_truncated_fence_is_an_error() {
+        let request = encode_request(&items()[2]);
+        for cut in 0..HEAD + FENCE_BYTES {
+            assert_eq!(decode_request(request.slice(..cut)), Err(Malformed));
+        }
+        let rejection = encode_fenced(FENCE.tenure);
+        assert!(decode_result(rejection.slice(..rejection.len() - 1)).is_err());
+        assert_eq!(decode_result(rejection), Ok(CallResult::Fenced(FENCE.tenure)));
+    }
+
+    #[test]
+    fn a_relayed_request_cannot_ask_for_more_relays_than_allowed() {
+        let relayed = |relays_left, request| Relayed {
+            to: NodeId(2),
+            group: GroupId(3),
+            relays_left,
+            request,
+        };
+        let good = relayed(RELAYS_MAX - 1, encode_ping());
+        assert_eq!(encode_relayed(&good).len(), RELAY_HEAD + HEAD);
+        assert_eq!(decode_relayed(&encode_relayed(&good)).as_ref(), Some(&good));
+        let heartbeat = Bytes::from_static(&[3; HEAD]);
+        for bad in [
+            relayed(RELAYS_MAX, encode_ping()),
+            relayed(0, encode_relayed(&good)),
+            relayed(0, heartbeat),
+            relayed(0, Bytes::new()),
+        ] {
+            assert_eq!(decode_relayed(&encode_relayed(&bad)), None, "{bad:?}");
+        }
     }
 
     fn outcomes() -> Vec<Outcome> {

@@ -450,6 +450,7 @@ impl Core {
         let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
         let requests = Requests::start(Wiring {
             node: id,
+            incarnation: opened.incarnation,
             view: view.clone(),
             worker_of: owner(intake.clone()),
             push: pusher(intake, expiries.clone(), view.clone()),
@@ -459,8 +460,7 @@ impl Core {
             traces,
             now: Arc::new(Instant::now),
         });
-        let store = Arc::new(opened.store);
-        let time = (&expiries, host.intake().clock());
+        let (store, time) = (Arc::new(opened.store), (&expiries, host.intake().clock()));
         let heartbeater = told.heartbeater(&transport, &store, &cluster_file, time);
         let usage = told.usage_source(&loads, &audits, &view);
         let (calls, gossip) = (incoming.calls, told.gossip_source(&transport));

@@ -103,6 +103,8 @@ pub enum Bug {
     LiveVoterGoesForDead,
     /// A node whose link is lost says that nothing had left it.
     LinkDeniesSending,
+    /// Nodes forward writes without a fence.
+    ForwardsAreUnfenced,
     /// Nodes do not mind that another one's disk knows less than it did.
     GateTakesOldDisks,
     /// The network turns refused votes into granted ones.
@@ -127,7 +129,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 58] = [
+    pub const ALL: [Bug; 59] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -176,6 +178,7 @@ impl Bug {
         Bug::SchedulerIgnoresLabels,
         Bug::LiveVoterGoesForDead,
         Bug::LinkDeniesSending,
+        Bug::ForwardsAreUnfenced,
         Bug::GateTakesOldDisks,
         Bug::NetworkForgesVotes,
         Bug::NetworkRaisesMatches,
@@ -223,6 +226,7 @@ impl Bug {
             | Bug::UnbornChildIsKept
             | Bug::ReportsAreForgotten
             | Bug::MetaForgetsGrants
+            | Bug::ForwardsAreUnfenced
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
             _ => self.needs_placement().then_some(DiskKind::NodeFile),
         }

@@ -234,6 +234,13 @@ impl Clients {
         self.load.timeout
     }
 
+    /// Decides, with a chance of `permille`, that a forwarded request is held up in its link. Returns the delay, which is often
+    /// longer than a client waits.
+    pub(super) fn hold_up(&mut self, permille: u64) -> Option<Nanos> {
+        let is_held_up = permille > 0 && self.rng.chance(permille);
+        is_held_up.then(|| self.rng.between(0, 2 * self.load.timeout))
+    }
+
     /// How long a request or an answer travels.
     pub(super) fn travel(&mut self) -> Nanos {
         self.rng.between(20 * US, 300 * US)

@@ -202,7 +202,7 @@ impl Node {
         let homes = Arc::clone(&self.homes);
         let way = move |group: GroupId| senders[homes.of(group)].clone();
         self.snapshots = Some(Snapshots::new(staging, Arc::new(way)));
-        let router = |view| Router::new(self.id, view, self.time.clone(), options, bug);
+        let router = |view| Router::new((self.id, self.life), view, self.time.clone(), options, bug);
         self.router = view.map(router);
         (found, missing)
     }

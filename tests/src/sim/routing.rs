@@ -1,5 +1,6 @@
 //! The world's part that routes requests as the product does: every node has its `Requests`, whose clock, links and way to
 //! the workers are played. What nodes ask each other arrives late, or not at all, and who asked may never know.
+//! A request that is held up can arrive after its sender has given up on it, or has lost the link.
 
 use super::bugs::Bug;
 use super::clients::Request;
@@ -11,6 +12,7 @@ use super::schedule::Happening;
 use super::traffic::kind_of;
 use super::world::World;
 use bytes::Bytes;
+use flotilla::meta::command::FENCING_RULES;
 use flotilla::metrics::Api;
 use flotilla::requests::{CallFailed, Done, Requests, Wiring};
 use flotilla::service::{self, Target};
@@ -23,6 +25,8 @@ use std::time::Duration;
 
 /// Between two looks at what is open on a node.
 const ATTEND_EVERY: Nanos = 4 * MS;
+/// The share of forwarded requests that are held up in runs that look for a missing fence.
+const PROVOKED_PERMILLE: u64 = 100;
 
 /// What a node's routing wants done.
 enum Errand {
@@ -79,7 +83,13 @@ impl Drop for Router {
 
 impl Router {
     /// A process that knows these ranges, and learns of those that it has replicas of.
-    pub(super) fn new(node: NodeId, view: View, time: Time, options: &Options, bug: Option<Bug>) -> Router {
+    pub(super) fn new(
+        (node, life): (NodeId, u64),
+        view: View,
+        time: Time,
+        options: &Options,
+        bug: Option<Bug>,
+    ) -> Router {
         let known: Vec<_> = keys::groups(options)
             .map(|group| keys::founded(options, group))
             .collect();
@@ -88,6 +98,7 @@ impl Router {
         let (orders, calls, clock) = (outbox.clone(), outbox.clone(), time.clone());
         let requests = Requests::unattended(Wiring {
             node,
+            incarnation: life,
             view: view.clone(),
             push: Arc::new(move |group, event| orders.push(Errand::Order(group, event))),
             call: Arc::new(move |to, request, done| calls.push(Errand::Call { to, request, done })),
@@ -97,7 +108,9 @@ impl Router {
             worker_of: Arc::new(|_| 0),
             now: Arc::new(move || clock.instant()),
         });
-        requests.heed(Arc::new(|_| true)); // no node here is older than another
+        // No node here is older than another.
+        let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
+        requests.heed(Arc::new(move |rules| is_fenced || rules < FENCING_RULES));
         Router {
             envoy: Envoy::new(node, (&requests, &view), time, options, bug),
             requests,
@@ -132,6 +145,8 @@ impl fmt::Debug for Calls {
 #[derive(Debug)]
 pub(super) enum Passing {
     Request(Bytes),
+    /// A request that was held up. It reaches this node even if its call has ended.
+    Straggler(NodeId, Bytes),
     Reply(Bytes),
     /// The link was lost: who asked hears so.
     Loss,
@@ -140,6 +155,8 @@ pub(super) enum Passing {
 impl World {
     /// A client's request is the node's to route.
     pub(super) fn submit(&mut self, node: NodeId, request: &Request) {
+        let life = self.node(node).life;
+        self.checkers.on_routed((node, life), request.call);
         let ticket = self.ticket(request.call.number);
         let request = service::Request {
             target: Target::Key(keys::name(request.call.key)),
@@ -221,7 +238,19 @@ impl World {
         let (number, life) = (self.calls.last, self.node(from).life);
         let from = (from, life);
         self.calls.open.insert(number, Call { from, to, done });
-        self.pass_later(number, Passing::Request(request));
+        let permille = match self.bug {
+            Some(Bug::ForwardsAreUnfenced) if self.is_faulty() => PROVOKED_PERMILLE,
+            _ => self.network.options.late,
+        };
+        let Some(delay) = self.clients.hold_up(permille) else {
+            return self.pass_later(number, Passing::Request(request));
+        };
+        let what = Passing::Straggler(to, request);
+        self.schedule
+            .push(self.now + delay, Happening::Pass { number, what });
+        if self.network.is_noticed() {
+            self.pass_later(number, Passing::Loss);
+        }
     }
 
     pub(super) fn is_linked(&self, from: NodeId, to: NodeId) -> bool {
@@ -240,6 +269,13 @@ impl World {
 
     /// Something reaches the node that it is for, unless the link is lost.
     pub(super) fn travel(&mut self, number: u64, what: Passing) {
+        let what = match what {
+            Passing::Straggler(_, request) if self.calls.open.contains_key(&number) => {
+                Passing::Request(request)
+            }
+            Passing::Straggler(to, request) => return self.serve_straggler(number, to, request),
+            other => other,
+        };
         let Some(&Call {
             from: (from, life),
             to,
@@ -261,18 +297,31 @@ impl World {
             Passing::Request(_) | Passing::Reply(_) if !self.is_linked(from, to) => {
                 self.pass_later(number, Passing::Loss);
             }
-            Passing::Request(request) => {
-                let router = self.router(to);
-                let outbox = router.outbox.clone();
-                let reply = Box::new(move |answer| outbox.push(Errand::Reply { number, answer }));
-                router.requests.serve(request, reply);
-                self.route(to);
+            Passing::Request(request) | Passing::Straggler(_, request) => {
+                self.serve_call(number, to, request)
             }
+            // The transport reports an empty reply as a lost link.
+            Passing::Reply(answer) if answer.is_empty() => self.end_call(number, Err(CallFailed::Lost)),
             Passing::Reply(answer) => self.end_call(number, Ok(answer)),
             Passing::Loss if self.bug == Some(Bug::LinkDeniesSending) => {
                 self.end_call(number, Err(CallFailed::NoLink));
             }
             Passing::Loss => self.end_call(number, Err(CallFailed::Lost)),
+        }
+    }
+
+    fn serve_call(&mut self, number: u64, to: NodeId, request: Bytes) {
+        let router = self.router(to);
+        let outbox = router.outbox.clone();
+        let reply = Box::new(move |answer| outbox.push(Errand::Reply { number, answer }));
+        router.requests.serve(request, reply);
+        self.route(to);
+    }
+
+    /// Delivers a request whose call has ended, if its receiver is running. The reply is dropped on its way.
+    fn serve_straggler(&mut self, number: u64, to: NodeId, request: Bytes) {
+        if self.node(to).is_up() && self.node(to).paused_until <= self.now {
+            self.serve_call(number, to, request);
         }
     }
 

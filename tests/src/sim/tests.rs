@@ -233,6 +233,7 @@ finds! {
     replicas_that_stay_in_one_zone_break_the_rules: SchedulerIgnoresLabels, "is farther from the others", 40;
     a_live_voter_that_goes_for_a_dead_one_is_seen: LiveVoterGoesForDead, "no live voter goes for a dead one", 20;
     a_link_that_denies_what_it_sent_is_found: LinkDeniesSending, "a write takes effect once", 40;
+    a_late_write_without_a_fence_overtakes_a_later_one: ForwardsAreUnfenced, "an abandoned write does not follow", 40;
     an_old_disk_that_is_taken_for_the_right_one_loses_writes: GateTakesOldDisks, "I5 commit needs a durable majority", 60;
     a_forged_vote_breaks_election_safety: NetworkForgesVotes, "election safety", 100;
     a_raised_match_breaks_the_commit_quorum: NetworkRaisesMatches, "I5 commit needs a durable majority", 20;

@@ -118,6 +118,9 @@ impl World {
                 outcome = Outcome::Refused(Refusal::Overloaded);
             }
             self.checkers.on_answered(number);
+            if outcome == Outcome::Unknown {
+                self.checkers.on_abandoned(number);
+            }
             self.explain(number, &outcome);
             self.answer(number, outcome);
         }

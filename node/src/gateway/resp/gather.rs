@@ -163,7 +163,7 @@ impl Gather {
         }
     }
 
-    /// A part has no answer. To empty a range again does no harm.
+    /// Handles a part without an answer. A flush is repeated, because the fence keeps the first attempt from following the second.
     fn miss(&mut self, part: usize, outcome: Outcome) -> Next {
         self.is_begun |= outcome == Outcome::Unknown;
         match &self.join {

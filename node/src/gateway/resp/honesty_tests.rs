@@ -2,6 +2,7 @@
 
 use super::RespOptions;
 use super::tests::Rig;
+use crate::meta::command::FENCING_RULES;
 use multiraft::{Outcome, Refusal};
 use std::time::Duration;
 
@@ -69,6 +70,15 @@ fn a_flush_whose_answer_is_lost_goes_on() {
     let mut rig = flushing(Duration::ZERO);
     let reply = replied(&mut rig, "FLUSHALL\r\n", [Some(Outcome::Unknown), None]);
     assert!(reply.starts_with("-UNKNOWN "), "{reply}");
+}
+
+#[test]
+fn a_flush_whose_answer_is_lost_is_not_repeated_without_a_fence() {
+    let mut rig = flushing(Duration::from_secs(60));
+    rig.service.set_rules(FENCING_RULES - 1);
+    let reply = replied(&mut rig, "FLUSHALL\r\n", [Some(Outcome::Unknown), None]);
+    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
+    assert!(rig.service.held().is_empty());
 }
 
 /// A transaction that takes 40 values of 1 MiB.

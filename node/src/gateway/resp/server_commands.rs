@@ -7,9 +7,10 @@ use super::node::COMPATIBLE_VERSION;
 use super::part::{count_part, flush_part};
 use super::reply::Refused;
 use crate::kv::glob;
+use crate::meta::command::FENCING_RULES;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(super) fn dbsize(call: &mut Call<'_>) -> Outcome {
     let ranges = call.node.service.ranges();
@@ -34,7 +35,11 @@ pub(super) fn flush(call: &mut Call<'_>) -> Outcome {
     }
     let ranges = call.node.service.ranges();
     let parts = ranges.iter().map(flush_part).collect();
-    let patience = call.node.options.request_timeout;
+    // Without a fence, the first attempt could arrive after the reply and delete later writes.
+    let patience = match call.node.service.allows(FENCING_RULES) {
+        true => call.node.options.request_timeout,
+        false => Duration::ZERO,
+    };
     Ok(Some(Work::Many(
         parts,
         Gather::new(Join::Flush(ranges, patience)),

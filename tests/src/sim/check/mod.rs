@@ -15,6 +15,7 @@ mod own_term;
 mod positions;
 mod ranges;
 mod state_machine;
+mod write_order;
 
 use super::clock::Nanos;
 use super::disk::{GroupLog, Held, Ledger};
@@ -135,6 +136,7 @@ pub(super) struct Checkers {
     state_machine: state_machine::StateMachineSafety,
     ranges: ranges::Ranges,
     linearizable: linearizable::Linearizable,
+    write_order: write_order::WriteOrder,
     answers: answers::Answers,
     /// The first property that did not hold.
     pub(super) found: Option<Violation>,
@@ -155,6 +157,7 @@ impl Checkers {
             state_machine: state_machine::StateMachineSafety::default(),
             ranges: ranges::Ranges::new(founded),
             linearizable: linearizable::Linearizable::default(),
+            write_order: write_order::WriteOrder::default(),
             answers: answers::Answers::default(),
             found: None,
             is_over: false,
@@ -251,6 +254,7 @@ impl Checkers {
             Step::Applied(applied) => {
                 if self.state_machine.is_first(applied) {
                     self.linearizable.on_applied(now, applied);
+                    self.write_order.on_applied(applied)?;
                     self.ranges.on_applied(applied)?;
                 }
                 self.state_machine.on_applied(node, applied)
@@ -348,6 +352,16 @@ impl Checkers {
     pub(super) fn on_arrived(&mut self, node: NodeId, number: u64, now: Nanos) {
         self.linearizable.on_arrived(number, now);
         self.answers.on_arrived(node, number, now);
+    }
+
+    /// Records that a process, given as its node and life, routes a client's request.
+    pub(super) fn on_routed(&mut self, process: (NodeId, u64), call: Call) {
+        self.write_order.on_routed(process, call);
+    }
+
+    /// Records that a node reported the outcome of a request as unknown.
+    pub(super) fn on_abandoned(&mut self, number: u64) {
+        self.write_order.on_abandoned(number);
     }
 
     /// A node answered a request, whether the client still waits or not.
