@@ -52,7 +52,7 @@ pub(crate) enum Question {
 }
 
 /// A range's id; its reads, writes and bytes written per second; its size.
-pub(super) type Used = (u64, [f32; 3], Option<u64>);
+pub(crate) type Used = (u64, [f32; 3], Option<u64>);
 
 /// Why a node has given no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

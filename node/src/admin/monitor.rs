@@ -15,6 +15,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const RECENT: Duration = Duration::from_secs(1);
 /// The first pause between two surveys of a node that is not ready. It grows with the uptime, up to `RECENT`.
 const STARTING_PAUSE: Duration = Duration::from_millis(50);
+/// The time that each range adds to that pause.
+const PAUSE_PER_RANGE: Duration = Duration::from_micros(500);
+/// With more groups than this without a leader, surveys wait for the elections.
+const MANY_ELECTIONS: usize = 200;
 /// The time for which an HTTP request waits for a recent verdict before it uses the previous one.
 const WAIT: Duration = Duration::from_millis(400);
 /// The duration of [`Stage::Connecting`].
@@ -128,9 +132,27 @@ impl Overview {
             let pause = match is_ready() {
                 true if verdict.is_healthy() => INTERVAL,
                 true => RECENT,
-                false => (self.started.elapsed() / 10).clamp(STARTING_PAUSE, RECENT),
+                // With thousands of ranges, frequent surveys would take CPU time from their first elections.
+                false => {
+                    let ranges = u32::try_from(self.view.routes().descriptors().count()).unwrap_or(u32::MAX);
+                    (self.started.elapsed() / 10 + PAUSE_PER_RANGE * ranges).clamp(STARTING_PAUSE, RECENT)
+                }
             };
             let _ = tokio::time::timeout(pause, self.monitor.wanted.notified()).await;
+            self.yield_to_elections().await;
+        }
+    }
+
+    /// Waits, for `INTERVAL` at most, while hundreds of this node's groups have no leader. On a machine that is short of CPU, surveys would
+    /// delay their elections.
+    async fn yield_to_elections(&self) {
+        let begun = Instant::now();
+        let leaderless = || {
+            let (known, groups) = self.view.known_leaders();
+            groups - known
+        };
+        while begun.elapsed() < INTERVAL && leaderless() > MANY_ELECTIONS {
+            tokio::time::sleep(RECENT / 2).await; // pace: between two counts
         }
     }
 

@@ -15,6 +15,8 @@ use tokio::task::JoinSet;
 const CATCH_UP: Duration = Duration::from_millis(900);
 /// The pause before the second sample of the leaders. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(7);
+/// The shortest pause for each range that is sampled again, so that thousands of lagging ranges are only sampled twice.
+const PAUSE_PER_RANGE: Duration = Duration::from_millis(1);
 /// The number of statuses that are requested from the workers at a time, so that no turn takes long.
 const BATCH: usize = 256;
 
@@ -104,6 +106,7 @@ impl Overview {
             if pending.is_empty() || left.is_zero() || is_stalled {
                 return (led, is_stalled);
             }
+            pause = pause.max(PAUSE_PER_RANGE * u32::try_from(pending.len()).unwrap_or(u32::MAX));
             tokio::time::sleep(pause.min(left)).await; // pace: gives followers time to store the log
             pause *= 2;
             for (group, status) in self.statuses(pending).await.0 {

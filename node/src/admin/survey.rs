@@ -100,11 +100,14 @@ impl Overview {
             .map(|it| it.asked);
         let silent = heard.unwrap_or(self.started).elapsed();
         let is_down = !matches!(response, Response::Report(_));
+        let has_just_joined =
+            record.state == NodeState::Joined && wall_clock().abs_diff(record.since) < JOINING_MS;
         NodeFacts {
             state: record.state,
             zone: zone_of(&record.member.labels, settings),
             http: record.member.addresses.http.clone(),
-            is_new: record.state == NodeState::Joined && wall_clock().abs_diff(record.since) < JOINING_MS,
+            // A node that has answered a heartbeat before and is silent now has failed, however new it is.
+            is_new: has_just_joined && !(is_down && heard.is_some()),
             replaced_in_seconds: is_down.then(|| self.gatherer.dead_after.saturating_sub(silent).as_secs()),
             maintenance_seconds: None,
             response,
@@ -199,7 +202,8 @@ impl Overview {
             }
         });
         let stats = self.ask_within::<Stats>(&Question::Stats, ANSWER_TIMEOUT);
-        let (answers, stats) = tokio::join!(asked.collect::<JoinSet<_>>().join_all(), stats);
+        let loads = self.ask_all(&Question::Loads { idle: false });
+        let (answers, stats, loads) = tokio::join!(asked.collect::<JoinSet<_>>().join_all(), stats, loads);
         let stats: BTreeMap<u64, Stats> = stats
             .into_iter()
             .filter_map(|(id, it)| Some((id, it.ok()?)))
@@ -212,7 +216,6 @@ impl Overview {
                     id: used.range,
                     homes: homes.get(&used.range)?.clone(),
                     learners: used.learners.into_iter().collect(),
-                    requests: used.requests,
                 })
             });
             let linked = members
@@ -221,7 +224,7 @@ impl Overview {
             let report = NodeReport {
                 links: linked.map(|member| member.node.0).collect(),
                 barred: usage.barred.into_iter().collect(),
-                ..legacy::report(id, led.collect(), &stats)
+                ..legacy::report(id, led.collect(), &stats, &loads)
             };
             (id, report)
         };

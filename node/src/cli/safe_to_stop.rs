@@ -30,15 +30,10 @@ pub(super) struct SafeToStopArguments {
 
 pub(super) fn run(arguments: &SafeToStopArguments, output: Format) -> Result<(), Failure> {
     let node = arguments.node;
-    let verdict = with_client(&arguments.connection, async |client| match arguments.wait {
-        None => check(&client, node).await,
-        Some(limit) => tokio::select! {
-            verdict = wait(&client, node, limit, output) => verdict,
-            _ = tokio::signal::ctrl_c() => {
-                Err(Failure::new(Code::Interrupted, format!("interrupted before node {node} was safe to stop")))
-            }
-        },
-    })?;
+    let verdict = match arguments.wait {
+        None => with_client(&arguments.connection, async |client| check(&client, node).await)?,
+        Some(limit) => connect_and_wait(arguments, limit, output)?,
+    };
     let reasons = verdict.stop_blockers(node);
     if output == Format::Json {
         let item = json!({
@@ -68,6 +63,32 @@ pub(super) fn run(arguments: &SafeToStopArguments, output: Format) -> Result<(),
 
 fn refusal(node: u64, reasons: &[String]) -> String {
     format!("node {node} is not safe to stop: {}", reasons.join("; "))
+}
+
+/// Retries the first connection too, because a script usually asks right after it has restarted a node.
+fn connect_and_wait(
+    arguments: &SafeToStopArguments,
+    limit: Option<Duration>,
+    output: Format,
+) -> Result<Verdict, Failure> {
+    let (node, begun) = (arguments.node, Instant::now());
+    let retry_timeout = limit.map_or(RETRY_TIMEOUT, |limit| limit.min(RETRY_TIMEOUT));
+    loop {
+        let left = limit.map(|limit| limit.saturating_sub(begun.elapsed()));
+        let waited = with_client(&arguments.connection, async |client| {
+            tokio::select! {
+                verdict = wait(&client, node, left, output) => verdict,
+                _ = tokio::signal::ctrl_c() => {
+                    Err(Failure::new(Code::Interrupted, format!("interrupted before node {node} was safe to stop")))
+                }
+            }
+        });
+        match waited {
+            Err(failure) if failure.code == Code::CannotConnect && begun.elapsed() < retry_timeout => {}
+            waited => return waited,
+        }
+        std::thread::sleep(PAUSE); // pace: between two attempts to connect
+    }
 }
 
 /// Surveys the cluster once. Fails if it has no such node.

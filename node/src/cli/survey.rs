@@ -4,7 +4,7 @@
 use super::connect::failure;
 use super::inquire::understood;
 use super::{meta, order};
-use crate::admin::inquiry::{Question, Silence, Told};
+use crate::admin::inquiry::{Question, Silence, Told, Used};
 use crate::admin::stats::Stats;
 use crate::balance::{Health, Picture, Range};
 use crate::exit::Failure;
@@ -79,19 +79,27 @@ async fn ask(client: &Client, fresh: bool) -> Result<Option<Facts>, Failure> {
 
 async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     let stats = super::inquire::through::<Stats>(client, &Question::Stats);
-    let (status, nodes, ranges, picture, stats) = tokio::join!(
+    let loads = super::inquire::through(client, &Question::Loads { idle: false });
+    let (status, nodes, ranges, picture, stats, loads) = tokio::join!(
         client.status(),
         client.nodes(),
         client.ranges(),
         order::glance(client),
-        stats
+        stats,
+        loads
     );
     let observer = status.map_err(failure)?.node;
     let (nodes, ranges) = (nodes.map_err(failure)?, ranges.map_err(failure)?);
     // A version without a picture has no drains or rules that could be missed.
     let is_confirmed = !matches!(picture, Some(Err(_)));
     let picture = picture.and_then(Result::ok).unwrap_or_default();
-    let facts = assemble(&nodes, &ranges, &picture, &stats.unwrap_or_default());
+    let facts = assemble(
+        &nodes,
+        &ranges,
+        &picture,
+        &stats.unwrap_or_default(),
+        &loads.unwrap_or_default(),
+    );
     Ok(Facts {
         observer,
         is_confirmed,
@@ -99,8 +107,14 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     })
 }
 
-/// Builds facts from the answers of an older node. `picture` and `told` are empty if it did not provide them.
-fn assemble(nodes: &[NodeRow], rows: &[RangeRow], picture: &Picture, told: &Told<Stats>) -> Facts {
+/// Builds facts from the answers of an older node. `picture`, `told` and `loads` are empty if it did not provide them.
+fn assemble(
+    nodes: &[NodeRow],
+    rows: &[RangeRow],
+    picture: &Picture,
+    told: &Told<Stats>,
+    loads: &Told<Vec<Used>>,
+) -> Facts {
     let ranges = legacy_ranges(rows, picture);
     let stats: BTreeMap<u64, Stats> = told
         .iter()
@@ -112,7 +126,7 @@ fn assemble(nodes: &[NodeRow], rows: &[RangeRow], picture: &Picture, told: &Told
         .filter(|it| it.live && !is_silent(it.id))
         .map(|it| it.id)
         .collect();
-    // An older node does not list its links. One that counts more short ranges than another one misses some node.
+    // An older node does not list its links. One that counts more short ranges than another one misses some node, or sees it lag.
     let least_short = stats
         .values()
         .map(|stats| stats.ranges.short)
@@ -124,7 +138,6 @@ fn assemble(nodes: &[NodeRow], rows: &[RangeRow], picture: &Picture, told: &Told
             id: *id,
             homes: range.homes.iter().copied().collect(),
             learners: range.learners.iter().copied().collect(),
-            requests: range.requests,
         });
         let barred = ranges.iter().filter(|(_, range)| range.barred.contains(&id));
         NodeReport {
@@ -133,7 +146,7 @@ fn assemble(nodes: &[NodeRow], rows: &[RangeRow], picture: &Picture, told: &Told
                 .get(&id)
                 .is_some_and(|it| it.ranges.short > least_short && it.barred == 0),
             barred: barred.map(|(id, _)| *id).collect(),
-            ..legacy::report(id, led.collect(), &stats)
+            ..legacy::report(id, led.collect(), &stats, loads)
         }
     };
     let mut members: BTreeMap<u64, NodeFacts> = BTreeMap::new();
@@ -214,7 +227,7 @@ mod tests {
         let told = (1..).zip(stats.into_iter().flatten().map(Ok)).collect();
         let verdict = judge(Facts {
             is_confirmed: true,
-            ..assemble(&nodes, &rows, &picture, &told)
+            ..assemble(&nodes, &rows, &picture, &told, &Told::new())
         });
         (
             verdict.is_healthy(),

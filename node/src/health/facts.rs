@@ -90,7 +90,7 @@ pub enum Response {
 pub struct NodeReport {
     /// The nodes that answered a call from this node just now. A call needs both directions, so a one-way cut shows here too.
     pub links: BTreeSet<u64>,
-    /// Set if the node runs an older version and misses other nodes, but cannot say which.
+    /// Set if the observer runs an older version, and only knows that this node misses replicas which other nodes do not miss.
     pub misses_nodes: bool,
     /// The condition that keeps other nodes from relying on this node, if there is one.
     pub impairment: Option<Impairment>,

@@ -4,6 +4,7 @@
 //! lags in one of its ranges counts as lagging in all of them.
 
 use super::facts::{Impairment, LedRanges, NodeReport, ReplicaState, Replicas};
+use crate::admin::inquiry::{Told, Used};
 use crate::admin::stats::Stats;
 use crate::cluster::fitness::{Fault, described};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,14 +19,22 @@ pub(crate) struct LegacyRange {
     pub(crate) id: u64,
     pub(crate) homes: BTreeSet<u64>,
     pub(crate) learners: BTreeSet<u64>,
-    /// Its requests per second. A follower that lacks no more entries than this is at most about a second behind.
-    pub(crate) requests: u64,
 }
 
 /// Returns the report of `node`, without its links and its barred replicas. `stats` holds the figures of all nodes that gave some.
-pub(crate) fn report(node: u64, led: Vec<LegacyRange>, stats: &BTreeMap<u64, Stats>) -> NodeReport {
+pub(crate) fn report(
+    node: u64,
+    led: Vec<LegacyRange>,
+    stats: &BTreeMap<u64, Stats>,
+    loads: &Told<Vec<Used>>,
+) -> NodeReport {
     let own = stats.get(&node);
-    let in_flight = led.iter().map(|range| range.requests).max().unwrap_or_default();
+    // A follower that lacks no more entries than are written in a second is about a second behind at most.
+    let loads = loads.get(&node).into_iter().flatten().flatten();
+    let in_flight = loads
+        .map(|(_, [_, writes, _], _)| *writes as u64)
+        .max()
+        .unwrap_or_default();
     let state = |follower: u64| {
         let Some(own) = own else {
             return Some(ReplicaState::Unreported);

@@ -88,7 +88,9 @@ fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
     let answered = |node: &u64| verdict.facts.report(*node).is_some();
     let all = count(&|_| true);
     let unserved = count(&|range| !range.has_leader());
-    let electing = count(&|range| range.service == Service::NoLeader);
+    // If replicas are down, the others may be learners that never elect a leader.
+    let is_complete = |range: &RangeHealth| range.states.keys().all(answered);
+    let electing = count(&|range| range.service == Service::NoLeader && is_complete(range));
     let lost = count(&|range| range.service == Service::NoMajority);
     // A request can be relayed by any replica that this node reaches.
     let out_of_reach =

@@ -360,7 +360,7 @@ fn ranges_that_are_down_for_everybody_leave_the_other_nodes_ready() {
         assert!((1..=3).all(|node| is_ready(&cluster.clone().asking(node), stage)));
     }
     let electing = Cluster::new(3, &[&[3, 1, 2]]).down(3);
-    assert!(is_ready(&electing, Stage::Running) && !is_ready(&electing, Stage::Starting));
+    assert!(is_ready(&electing, Stage::Running) && !is_ready(&electing, Stage::Connecting));
     let isolated = (2..=5).fold(five(), |cluster, other| cluster.cut(1, other));
     assert!(!is_ready(&isolated, Stage::Running));
     assert!(!is_ready(

@@ -118,7 +118,7 @@ fn lost_files(id: u64) -> String {
 }
 
 fn misses_nodes(id: u64) -> String {
-    format!("node {id} does not reach all other nodes")
+    format!("node {id} reports missing or lagging replicas that other nodes do not see")
 }
 
 fn impaired(id: u64, impairment: Impairment) -> String {
