@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 pub use crate::audit::fuzzing::{audit, audit_seeds};
 pub use crate::gateway::resp::fuzzing::{resp, resp_seeds};
+pub use crate::health::fuzzing::{health_facts, health_facts_seeds};
 pub use crate::meta::fuzzing::{
     answer as meta_answer, answer_seeds as meta_answer_seeds, apply as meta_apply, command as meta_command,
     command_seeds as meta_command_seeds, query as meta_query, query_seeds as meta_query_seeds,

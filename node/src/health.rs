@@ -4,6 +4,8 @@
 //! checks of orders, `range explain`, `/readyz`, the page and the metrics all read that verdict. Nothing here repairs anything.
 
 mod facts;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 pub(crate) mod legacy;
 mod progress;
 #[cfg(test)]

@@ -78,6 +78,11 @@ pub const TARGETS: &[Target] = &[
     target("split", flotilla::fuzzing::split, flotilla::fuzzing::split_seeds),
     target("audit", flotilla::fuzzing::audit, flotilla::fuzzing::audit_seeds),
     target(
+        "health_facts",
+        flotilla::fuzzing::health_facts,
+        flotilla::fuzzing::health_facts_seeds,
+    ),
+    target(
         "forwarded",
         flotilla::fuzzing::forwarded,
         flotilla::fuzzing::forwarded_seeds,

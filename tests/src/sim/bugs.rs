@@ -101,6 +101,10 @@ pub enum Bug {
     SchedulerIgnoresLabels,
     /// A leader that is to remove a dead voter removes another one.
     LiveVoterGoesForDead,
+    /// A survey of health takes every replica for caught up.
+    SurveyIgnoresLag,
+    /// A survey of health takes all running nodes for linked.
+    SurveyIgnoresCuts,
     /// A node whose link is lost says that nothing had left it.
     LinkDeniesSending,
     /// Nodes forward writes without a fence.
@@ -129,7 +133,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 59] = [
+    pub const ALL: [Bug; 61] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -177,6 +181,8 @@ impl Bug {
         Bug::NobodyCountsAsDead,
         Bug::SchedulerIgnoresLabels,
         Bug::LiveVoterGoesForDead,
+        Bug::SurveyIgnoresLag,
+        Bug::SurveyIgnoresCuts,
         Bug::LinkDeniesSending,
         Bug::ForwardsAreUnfenced,
         Bug::GateTakesOldDisks,

@@ -51,6 +51,7 @@ mod tests;
 mod traffic;
 mod transcript;
 mod trouble;
+mod verdicts;
 mod world;
 
 pub use bugs::Bug;

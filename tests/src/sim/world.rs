@@ -167,7 +167,10 @@ impl World {
             Happening::Arrive { number } => self.arrive(number),
             Happening::Answer { number, outcome } => self.finish(number, &outcome),
             Happening::GiveUp { number } => self.give_up(number),
-            Happening::Fault(fault) => self.break_something(fault),
+            Happening::Fault(fault) => {
+                self.break_something(fault);
+                self.check_verdict();
+            }
             Happening::Restart { node } => self.restart(node),
             Happening::PutBack { node } => self.put_back(node),
             Happening::Reconnect => self.reconnect(),

@@ -14,6 +14,7 @@ mod failing_disk;
 mod files;
 mod formation;
 mod full_disk;
+mod health;
 mod incidents;
 mod joining;
 mod kill_nine;
