@@ -37,6 +37,12 @@ fn files(folder: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     found
 }
 
+/// Returns the Rust files, except the generated programs in `tests/released`.
+fn written_sources() -> impl Iterator<Item = PathBuf> {
+    let paths = files(&root(), &[".rs"]).into_iter();
+    paths.filter(|path| !path.starts_with(root().join("tests/released")))
+}
+
 /// Fails with all complaints at once, so that one run shows everything.
 fn require_none(rule: &str, complaints: Vec<String>) {
     assert!(
@@ -60,7 +66,7 @@ fn files_of_the_redis_gateway_use_only_layers_below_theirs() {
 #[test]
 fn sources_obey_the_style_rules() {
     let mut complaints = Vec::new();
-    for path in files(&root(), &[".rs"]) {
+    for path in written_sources() {
         let text = std::fs::read_to_string(&path).unwrap();
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         complaints.extend(sources::check(&name, &text));
@@ -70,10 +76,7 @@ fn sources_obey_the_style_rules() {
 
 #[test]
 fn half_of_all_functions_have_at_most_ten_lines() {
-    let paths = files(&root(), &[".rs"]).into_iter();
-    // One line each, and not for reading.
-    let mut lengths: Vec<usize> = paths
-        .filter(|path| !path.starts_with(root().join("tests/released")))
+    let mut lengths: Vec<usize> = written_sources()
         .flat_map(|path| scan::functions(&scan::code_only(&std::fs::read_to_string(path).unwrap())))
         .map(|function| function.lines)
         .collect();
