@@ -107,10 +107,11 @@ groups:
           description: "Their keys can be neither read nor written. `flotilla status` says which nodes they lack."
           runbook_url: docs/runbooks.md#flotillarangesdown
       - alert: FlotillaRangesDown
-        expr: max by (job, state) (job_state:flotilla_ranges_unhealthy:max{state="frozen"}) > 0
+        expr: max by (job) (job_state:flotilla_ranges_unhealthy:max{state="frozen"}) > 0
         for: 1m
         labels:
           severity: critical
+          state: frozen
         annotations:
           summary: "Ranges of {{ $labels.job }} that stay frozen for a merge: {{ $value }}"
           description: "Their keys can be neither read nor written. `flotilla status` names them."
@@ -313,10 +314,11 @@ groups:
           description: "`flotilla node stats` shows all clocks."
           runbook_url: docs/runbooks.md#flotillaclockwrong
       - alert: FlotillaClockWrong
-        expr: max by (job, state) (job_state:flotilla_ranges_unhealthy:max{state="wrong_clock"}) > 0
+        expr: max by (job) (job_state:flotilla_ranges_unhealthy:max{state="wrong_clock"}) > 0
         for: 2m
         labels:
           severity: critical
+          state: wrong_clock
         annotations:
           summary: "Ranges of {{ $labels.job }} whose own clock is wrong: {{ $value }}"
           description: "Their keys expire at the wrong time. `flotilla status` names them."
