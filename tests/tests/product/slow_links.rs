@@ -125,6 +125,12 @@ impl Scenario {
             "{self:?}: {ratio:.3} times the missing bytes in {:.1?}",
             begin.elapsed()
         );
+        let total = |series| cluster.nodes.iter().map(|node| node.metric(series)).sum::<f64>();
+        println!(
+            "since the start: {} elections, {} requests or appends refused by a full store",
+            total("flotilla_raft_elections_won_total"),
+            total("flotilla_storage_refusals_total")
+        );
         assert!(
             self.has_caught_up(&cluster.nodes[SLOW]),
             "the node does not catch up"
