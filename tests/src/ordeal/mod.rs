@@ -19,6 +19,7 @@ mod probe;
 mod record;
 mod redis;
 mod report;
+mod serving;
 mod settled;
 mod tuning;
 mod watchdog;
@@ -99,7 +100,11 @@ impl Plan {
 
     /// A fault holds between these times: short runs have short ones.
     fn fault_lasts(&self) -> (Duration, Duration) {
-        let high = if self.seconds < 120 { 1_200 } else { 4_000 };
+        let high = match self.seconds {
+            ..120 => 1_200,
+            120..300 => 2_500,
+            _ => 4_000,
+        };
         (Duration::from_millis(300), Duration::from_millis(high))
     }
 
@@ -160,6 +165,7 @@ pub fn run(plan: Plan) -> Report {
     let last_reads = record.now();
     watchdog.enter("the last reads", STEP_MAX);
     failures.extend(read_everything(&record, &nemesis.cluster));
+    failures.extend(nemesis.overtaken_writes());
     failures.extend(nemesis.deaths());
     let checkpoints = nemesis.checkpoints();
     let stored = nemesis.stored();

@@ -1,11 +1,14 @@
 //! The faults: what is done to a cluster, undone again, and whether it really happened. Which nodes are hit is drawn
 //! from the seed; how long a fault holds, too. What operators do is in `operator`, what machines do to
-//! processes in `machine`, what becomes of members in `members`.
+//! processes in `machine`, what becomes of members in `members`. Faults of single links are in `links`, and tests of the
+//! product's safety checks in `safety_checks`.
 
+mod links;
 mod machine;
 mod members;
 mod network;
 mod operator;
+mod safety_checks;
 
 pub(super) use network::Gates;
 
@@ -43,7 +46,7 @@ pub enum Kind {
     FreezeMost,
     /// One node is cut off from all others.
     Isolate,
-    /// Two nodes are cut off from each other; the third hears both.
+    /// Two nodes are cut off from each other, and the others reach both.
     CutPair,
     /// The others do not hear one node.
     Mute,
@@ -89,10 +92,22 @@ pub enum Kind {
     KillMovingMeta,
     /// A node and its disk are lost for good, and another node joins in its place.
     LoseDisk,
+    /// The packets from one node to one other node are lost.
+    CutOneWay,
+    /// The links of one node have little bandwidth.
+    SlowLinks,
+    /// A forwarded write arrives after a later write of the same connection was acknowledged.
+    LateForward,
+    /// All nodes are ordered to drain at the same time.
+    DrainAll,
+    /// kill -9 of all nodes, and one starts again with a clock that is far ahead.
+    WrongClockAtStart,
+    /// kill -9 of a node that `node safe-to-stop` has cleared, during or just after another fault.
+    SafeStop,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 30] = [
+    pub(super) const ALL: [Kind; 36] = [
         Kind::KillOne,
         Kind::KillTwice,
         Kind::KillMost,
@@ -123,6 +138,12 @@ impl Kind {
         Kind::KillMoving,
         Kind::KillMovingMeta,
         Kind::LoseDisk,
+        Kind::CutOneWay,
+        Kind::SlowLinks,
+        Kind::LateForward,
+        Kind::DrainAll,
+        Kind::WrongClockAtStart,
+        Kind::SafeStop,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -157,6 +178,12 @@ impl Kind {
             Kind::KillMoving => "kill -9 beside moves",
             Kind::KillMovingMeta => "kill -9 of meta's leader",
             Kind::LoseDisk => "lost disk, another node",
+            Kind::CutOneWay => "one link cut one way",
+            Kind::SlowLinks => "2 to 10 Mbit/s",
+            Kind::LateForward => "late forwarded write",
+            Kind::DrainAll => "simultaneous drains",
+            Kind::WrongClockAtStart => "wrong clock at a start",
+            Kind::SafeStop => "kill -9 when safe to stop",
         }
     }
 
@@ -171,7 +198,10 @@ impl Kind {
 
     /// Whether it needs a library between the node and the system.
     fn is_preloaded(self) -> bool {
-        matches!(self, Kind::SetClocks | Kind::FailSockets | Kind::FailOpens)
+        matches!(
+            self,
+            Kind::SetClocks | Kind::FailSockets | Kind::FailOpens | Kind::WrongClockAtStart
+        )
     }
 
     /// Whether packets or calls must have met it.
@@ -189,6 +219,9 @@ impl Kind {
                 | Kind::KillInDelay
                 | Kind::CutInDelay
                 | Kind::Flicker
+                | Kind::CutOneWay
+                | Kind::SlowLinks
+                | Kind::LateForward
         ) || self.is_preloaded()
     }
 }
@@ -214,7 +247,9 @@ pub(super) struct Nemesis {
     lost: Option<Lost>,
     /// The highest id that a node ever had.
     newest: usize,
-    /// Nodes that did not end or come back as they should.
+    /// The keys of `Kind::LateForward`.
+    ordered_keys: Vec<String>,
+    /// Failures that were found while faults were injected or healed.
     dead: Vec<String>,
 }
 
@@ -269,6 +304,7 @@ impl Nemesis {
             emptied: None,
             drained: None,
             lost: None,
+            ordered_keys: Vec::new(),
             dead: Vec::new(),
         }
     }
@@ -323,7 +359,7 @@ impl Nemesis {
             Kind::FreezeOne => self.freeze(&mut harm, 1),
             Kind::FreezeMost => self.freeze(&mut harm, majority),
             Kind::Isolate => self.cut(&harm, 0, true, true),
-            Kind::CutPair => self.cut_pair(&harm),
+            Kind::CutPair | Kind::CutOneWay => self.cut_partly(&mut harm, kind == Kind::CutOneWay),
             Kind::Mute => self.cut(&harm, 0, true, false),
             Kind::Deafen => self.cut(&harm, 0, false, true),
             Kind::Delay => self.delay(),
@@ -354,6 +390,11 @@ impl Nemesis {
             Kind::KillMoving => self.kill_beside_moves(&mut harm, false),
             Kind::KillMovingMeta => self.kill_beside_moves(&mut harm, true),
             Kind::LoseDisk => self.lose_disk(&mut harm),
+            Kind::SlowLinks => self.slow_down(&harm),
+            Kind::LateForward => self.delay_forwarded_write(&mut harm),
+            Kind::DrainAll => self.drain_all_at_once(&harm),
+            Kind::WrongClockAtStart => self.restart_with_wrong_clock(&mut harm),
+            Kind::SafeStop => self.stop_when_safe(&mut harm),
         }
         harm
     }
@@ -395,7 +436,7 @@ impl Nemesis {
         self.cluster.nodes.iter().map(bytes).min().unwrap_or(0)
     }
 
-    /// Nodes that ended by themselves, with how.
+    /// Returns the failures since the last call, including nodes that ended by themselves.
     pub(super) fn deaths(&mut self) -> Vec<String> {
         let mut deaths = std::mem::take(&mut self.dead);
         let death = |node: &mut Node| {

@@ -82,11 +82,18 @@ pub(super) struct Range {
     pub(super) id: u64,
     /// Its first key.
     pub(super) start: String,
+    /// The node that leads it, or 0.
+    pub(super) leader: u64,
     pub(super) voters: Vec<u64>,
     pub(super) learners: Vec<u64>,
 }
 
 impl Range {
+    /// Returns a key at the beginning of the range that no client uses.
+    pub(super) fn spare_key(&self, name: &str) -> String {
+        format!("{}!{name}", self.start)
+    }
+
     /// Nodes with a replica.
     pub(super) fn homes(&self) -> BTreeSet<u64> {
         self.voters.iter().chain(&self.learners).copied().collect()
@@ -98,6 +105,7 @@ pub(super) fn ranges(dir: &Path, node: &Node) -> Result<Vec<Range>, Refusal> {
     let range = |item: &Value| Range {
         id: number(item, "id"),
         start: item["start"]["utf8"].as_str().unwrap_or_default().to_owned(),
+        leader: number(item, "leader"),
         voters: numbers(&item["voters"]),
         learners: numbers(&item["learners"]),
     };

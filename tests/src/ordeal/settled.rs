@@ -1,5 +1,6 @@
 //! Is everything in its place once nobody disturbs the cluster any more? Every range takes writes soon after the last fault. Later all
-//! operations have ended, every range has all its replicas on nodes that are there, and all replicas have the same state.
+//! operations have ended, every range has all its replicas on nodes that are there, and all replicas have the same state. No range is frozen,
+//! and no node holds a replica that was removed.
 
 use super::mover::Moves;
 use super::orders::{self, Range};
@@ -93,7 +94,26 @@ fn look(cluster: &Cluster, moves: &Moves, since: Duration) -> Result<(), String>
         let [said, why] = [&check.stdout, &check.stderr].map(|text| String::from_utf8_lossy(text));
         return Err(format!("ranges do not fit together: {said}{why}"));
     }
+    write_everywhere(cluster).map_err(|why| format!("a range is frozen or has no leader: {why}"))?;
+    holds_only_members(cluster, &ranges)?;
     are_equal(cluster, &ranges, since)
+}
+
+/// Checks that each node holds one replica of the meta group, one of each range that names it, and no other.
+fn holds_only_members(cluster: &Cluster, ranges: &[Range]) -> Result<(), String> {
+    for node in &cluster.nodes {
+        let named = ranges
+            .iter()
+            .filter(|range| range.homes().contains(&(node.id as u64)));
+        let (wanted, held) = (named.count() + 1, node.metric("flotilla_raft_groups{") as usize);
+        if held != wanted {
+            return Err(format!(
+                "node {} holds {held} replicas, but is a member of {wanted} groups",
+                node.id
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Whether audits that ended after this time, since 1970, found all replicas equal.

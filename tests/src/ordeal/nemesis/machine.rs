@@ -1,12 +1,20 @@
 //! What machines do to processes: wall clocks are set, calls to the system fail now and then, descriptors run out.
 
+use super::links::read_patiently;
 use super::{Harm, Nemesis};
 use crate::cluster::Wrong;
+use crate::ordeal::redis::connect;
+use crate::ordeal::{RANGES, UP_MAX};
+use redis::Commands;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use std::net::TcpStream;
 
 /// Milliseconds that a clock may be set forward or back.
 const STEPS: [u64; 4] = [300, 3_000, 60_000, 3_600_000];
+/// Milliseconds that a clock may be ahead when all nodes start: a plausible four minutes, or a year.
+const STEPS_AT_START: [i64; 2] = [240_000, 31_536_000_000];
+/// The time to live of keys that must survive such a start: longer than the start, and shorter than any of the steps.
+const SURVIVOR_SECONDS: u64 = 200;
 /// Connections to each node that want to be accepted while that fails.
 const GUESTS: usize = 8;
 
@@ -22,6 +30,38 @@ impl Nemesis {
         let step = self.rng.pick(&STEPS).cast_signed();
         let ahead = if self.rng.chance(500) { step } else { -step };
         self.make_wrong(harm, Wrong::Clock, ahead);
+    }
+
+    /// Kills all nodes and starts them again, one of them with a clock that is far ahead. No key may expire early.
+    pub(super) fn restart_with_wrong_clock(&mut self, harm: &mut Harm) {
+        let wrong = harm.nodes[0];
+        let port = self.cluster.nodes[wrong].resp_port;
+        let mut keys: Vec<String> = (0..4 * RANGES)
+            .map(|at| format!("{:02x}:survivor", at * 64 / RANGES))
+            .collect();
+        let mut connection = connect(port, UP_MAX).ok();
+        keys.retain(|key| {
+            let written = connection
+                .as_mut()
+                .map(|open| open.set_ex::<_, _, ()>(key, 1, SURVIVOR_SECONDS));
+            matches!(written, Some(Ok(())))
+        });
+        self.kill(harm, harm.nodes.len());
+        let preload = self.preload.as_ref().expect("else this fault does not come");
+        preload.set(
+            &self.cluster.nodes[wrong],
+            Wrong::Clock,
+            self.rng.pick(&STEPS_AT_START),
+        );
+        harm.down = 0;
+        harm.nodes.iter().for_each(|at| self.start(*at));
+        harm.struck &= !keys.is_empty();
+        let mut reads = keys.iter().map(|key| (key, read_patiently(port, key)));
+        if let Some((key, read)) = reads.find(|(_, read)| !matches!(read, Ok(Some(_)))) {
+            self.dead.push(format!(
+                "{key} had {SURVIVOR_SECONDS} s to live, but after a start with one wrong clock a read returns {read:?}"
+            ));
+        }
     }
 
     pub(super) fn fail_sockets(&mut self, harm: &Harm) {

@@ -105,6 +105,16 @@ impl Nemesis {
 
     /// The process is gone and its disk, too. A node with an id that was never used begins on the same machine, and the old one is taken out.
     pub(super) fn lose_disk(&mut self, harm: &mut Harm) {
+        // Only links between founders can be cut one by one, so a majority of the founders stays.
+        if harm
+            .nodes
+            .iter()
+            .filter(|at| self.network.has_joined(**at))
+            .count()
+            >= harm.nodes.len() / 2
+        {
+            harm.nodes.sort_by_key(|at| !self.network.has_joined(*at));
+        }
         let at = harm.nodes[0];
         self.kill(harm, 1);
         harm.down = 0; // it does not come back
@@ -183,7 +193,7 @@ impl Nemesis {
     }
 
     /// Gives an order until it is taken. If it never is, that is noted as a failure: every other node runs.
-    fn insist(&mut self, at: usize, line: &str) -> bool {
+    pub(super) fn insist(&mut self, at: usize, line: &str) -> bool {
         let begin = Instant::now();
         loop {
             let Err(refusal) = say(self.cluster.dir.path(), self.door(at), line) else {

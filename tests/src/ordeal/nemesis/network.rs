@@ -48,6 +48,11 @@ impl Network {
         self.joined.insert(at);
     }
 
+    /// Returns whether the node at this place joined later, so that its links cannot be cut one by one.
+    pub(super) fn has_joined(&self, at: usize) -> bool {
+        self.joined.contains(&at)
+    }
+
     /// What happens from now on to whatever `from` sends to `to`.
     pub(super) fn set(&self, from: usize, to: usize, faults: &Faults) {
         self.links.set(from, to, faults);

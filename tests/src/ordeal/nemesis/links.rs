@@ -1,0 +1,148 @@
+//! Faults of single links, with checks of what must still work: partial cuts, slow links, and a forwarded write that
+//! arrives after its node has given it up.
+
+use super::{Harm, Nemesis};
+use crate::cluster::Node;
+use crate::ordeal::orders::{Range, ranges, say};
+use crate::ordeal::redis::connect;
+use crate::ordeal::serving::{describe, list_ranges, unserved};
+use crate::ordeal::{RANGES, UP_MAX};
+use crate::proxy::Faults;
+use redis::{Commands, RedisResult};
+use std::time::{Duration, Instant};
+
+/// The rates of a slow link, in bytes per second: 2 to 10 Mbit/s.
+const RATES: [u64; 3] = [250_000, 500_000, 1_250_000];
+/// The size of the values that fill slow links. One is written to each of the first ranges.
+const BULK_BYTES: usize = 100_000;
+/// The response to a write may take this long. The node's own timeout is shorter.
+const RESPONSE_MAX: Duration = Duration::from_secs(15);
+/// The link that holds a write back is repaired after this time at the latest, because it times out after five seconds.
+const HELD_MAX: Duration = Duration::from_millis(4_500);
+/// How often a scene is set up again if the later write fails.
+const ATTEMPTS: usize = 4;
+
+impl Nemesis {
+    /// Cuts the link between two nodes, in one or both directions. Every node still reaches a part of every majority, so
+    /// every range must be served through every node.
+    pub(super) fn cut_partly(&mut self, harm: &mut Harm, is_one_way: bool) {
+        harm.nodes.sort_by_key(|at| self.network.has_joined(*at));
+        let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
+        let ranges = list_ranges(self.cluster.dir.path(), &nodes);
+        match is_one_way {
+            true => self.network.set(harm.nodes[0], harm.nodes[1], &Faults::cut()),
+            false => self.cut_pair(harm),
+        }
+        let failure = ranges.map_or_else(Some, |ranges| describe(&unserved(&ranges, &nodes)));
+        let (from, to) = (nodes[harm.nodes[0]].id, nodes[harm.nodes[1]].id);
+        let failure =
+            failure.map(|why| format!("`{}`, from node {from} to node {to}: {why}", harm.kind.name()));
+        self.dead.extend(failure);
+    }
+
+    /// Limits the bandwidth of all links of one node, and writes enough to fill them.
+    pub(super) fn slow_down(&mut self, harm: &Harm) {
+        let slow = Faults {
+            bytes_per_second: Some(self.rng.pick(&RATES)),
+            delay: Duration::from_millis(self.rng.pick(&[0, 50])),
+            ..Faults::default()
+        };
+        for other in &harm.nodes[1..] {
+            self.network.set(harm.nodes[0], *other, &slow);
+            self.network.set(*other, harm.nodes[0], &slow);
+        }
+        let mut pipeline = redis::pipe();
+        for range in 0..RANGES {
+            pipeline.set(
+                format!("{:02x}:bulk", range * 256 / RANGES),
+                vec![b'b'; BULK_BYTES],
+            );
+        }
+        let port = self.cluster.nodes[harm.nodes[1]].resp_port;
+        // The writes only have to be under way, so their outcome does not matter.
+        let _ = connect(port, Duration::from_millis(500))
+            .and_then(|mut connection| pipeline.exec(&mut connection));
+    }
+
+    /// Holds a forwarded write back in a link until a later write of the same connection has been acknowledged.
+    /// `overtaken_writes` checks that the later write stays in effect.
+    pub(super) fn delay_forwarded_write(&mut self, harm: &mut Harm) {
+        for _ in 0..ATTEMPTS {
+            let Some((range, places)) = self.pick_range(harm) else {
+                continue;
+            };
+            let key = range.spare_key(&format!("order-{}", self.ordered_keys.len()));
+            let overtaken = self.overtake(&range, places, &key);
+            self.network.heal();
+            if overtaken.is_ok() {
+                return self.ordered_keys.push(key);
+            }
+        }
+        harm.struck = false;
+    }
+
+    /// Returns a range, and the places of a follower, its leader, and the other follower. The link between the first two
+    /// can be cut alone.
+    fn pick_range(&mut self, harm: &Harm) -> Option<(Range, [usize; 3])> {
+        let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
+        let ranges = list_ranges(self.cluster.dir.path(), &nodes).ok()?;
+        let cast = |range: Range| {
+            let votes = |at: &usize| range.voters.contains(&(nodes[*at].id as u64));
+            let mut voters: Vec<usize> = harm.nodes.iter().copied().filter(votes).collect();
+            voters.sort_by_key(|at| (nodes[*at].id as u64 != range.leader, self.network.has_joined(*at)));
+            let [leader, door, other] = voters.try_into().ok()?;
+            let is_exact = !self.network.has_joined(leader) && !self.network.has_joined(door);
+            (is_exact && nodes[leader].id as u64 == range.leader).then_some((range, [door, leader, other]))
+        };
+        let mut candidates: Vec<_> = ranges.into_iter().filter_map(cast).collect();
+        (!candidates.is_empty()).then(|| candidates.swap_remove(self.rng.index(candidates.len())))
+    }
+
+    /// Writes `first` and `second` to the key through one connection, while the link to the old leader holds the first.
+    fn overtake(&self, range: &Range, [door, leader, other]: [usize; 3], key: &str) -> RedisResult<()> {
+        let nodes = &self.cluster.nodes;
+        let transfer = |to: usize| {
+            let line = format!("range transfer-leader {} --to {}", range.id, nodes[to].id);
+            // If another order is in the way, the scene is harmless, and the check still holds.
+            let _ = say(self.cluster.dir.path(), &nodes[other], &line);
+        };
+        let mut connection = connect(nodes[door].resp_port, RESPONSE_MAX)?;
+        self.network.set(door, leader, &Faults::cut());
+        let cut = Instant::now();
+        connection.send_packed_command(&redis::cmd("SET").arg(key).arg("first").get_packed_command())?;
+        transfer(other);
+        connection.recv_response()?; // success or an error
+        connection.set::<_, _, ()>(key, "second")?;
+        transfer(leader);
+        let is_back = |now: &Range| now.id == range.id && now.leader == range.leader;
+        let leads_again =
+            || ranges(self.cluster.dir.path(), &nodes[leader]).is_ok_and(|all| all.iter().any(is_back));
+        while cut.elapsed() < HELD_MAX && !leads_again() {
+            std::thread::sleep(Duration::from_millis(50)); // pace: polling, bounded by HELD_MAX
+        }
+        Ok(())
+    }
+
+    /// Returns a failure for each key of `delay_forwarded_write` that does not hold the later value.
+    pub(in crate::ordeal) fn overtaken_writes(&self) -> Vec<String> {
+        let check = |key: &String| match read_patiently(self.cluster.nodes[0].resp_port, key) {
+            Ok(Some(value)) if value == "second" => None,
+            other => Some(format!(
+                "a connection wrote `first` and then `second` to {key}, which now holds {other:?}"
+            )),
+        };
+        self.ordered_keys.iter().filter_map(check).collect()
+    }
+}
+
+/// Reads a key, and retries errors for up to `UP_MAX`.
+pub(super) fn read_patiently(port: u16, key: &str) -> RedisResult<Option<String>> {
+    let begin = Instant::now();
+    loop {
+        let read = connect(port, RESPONSE_MAX).and_then(|mut connection| connection.get(key));
+        if read.is_ok() || begin.elapsed() > UP_MAX {
+            return read;
+        }
+        std::thread::sleep(Duration::from_millis(10)); // pace: polling, bounded by UP_MAX
+    }
+}
