@@ -56,14 +56,12 @@ impl Scenario {
                 "--storage-ring-bytes={}MiB",
                 48 + 3 * (self.missing_bytes() >> 20)
             );
-            node.tell(&[
-                &ring,
-                "--storage-memtable-bytes=16MiB",
-                "--limits-value-bytes-max=4MiB",
-            ]);
-            if self.by_snapshot {
-                node.tell(&["--storage-kept-log-bytes=64KiB"]);
-            }
+            node.tell(&[&ring, "--limits-value-bytes-max=4MiB"]);
+            // A small memtable causes frequent checkpoints, and the logs are truncated behind them.
+            node.tell(match self.by_snapshot {
+                true => &["--storage-memtable-bytes=1MiB", "--storage-kept-log-bytes=64KiB"],
+                false => &["--storage-memtable-bytes=16MiB"],
+            });
         };
         let (mut cluster, links) = Cluster::start_behind_links(3, self.ranges, flags, 1);
         // A leader that moves would discard what is in flight, and would disturb the count of elections.
@@ -81,7 +79,7 @@ impl Scenario {
             );
         }
         if self.by_snapshot {
-            // A planned stop writes a checkpoint, and the logs are truncated behind it.
+            // A planned stop writes a checkpoint, so that the snapshots contain all values.
             for node in &mut cluster.nodes[..SLOW] {
                 node.stop();
                 node.spawn();
