@@ -52,16 +52,18 @@ impl Scenario {
     /// Starts a cluster in which the slow node is down and has missed all values.
     fn prepare(&self) -> (Cluster, Links) {
         let flags = |node: &mut Node| {
-            let ring = format!(
-                "--storage-ring-bytes={}MiB",
-                48 + 3 * (self.missing_bytes() >> 20)
-            );
-            node.tell(&[&ring, "--limits-value-bytes-max=4MiB"]);
-            // A small memtable causes frequent checkpoints, and the logs are truncated behind them.
-            node.tell(match self.by_snapshot {
-                true => &["--storage-memtable-bytes=1MiB", "--storage-kept-log-bytes=64KiB"],
-                false => &["--storage-memtable-bytes=16MiB"],
-            });
+            // A small memtable causes frequent checkpoints, and the logs are truncated behind them. A large one keeps
+            // the slow node from dropping appends while it waits for its disk.
+            let roomy = 16 + (self.missing_bytes() >> 20) * 5 / 4;
+            let memtable = if self.by_snapshot { 1 } else { roomy };
+            node.tell(&[
+                &format!("--storage-ring-bytes={}MiB", 3 * roomy),
+                &format!("--storage-memtable-bytes={memtable}MiB"),
+                "--limits-value-bytes-max=4MiB",
+            ]);
+            if self.by_snapshot {
+                node.tell(&["--storage-kept-log-bytes=64KiB"]);
+            }
         };
         let (mut cluster, links) = Cluster::start_behind_links(3, self.ranges, flags, 1);
         // A leader that moves would discard what is in flight, and would disturb the count of elections.
