@@ -3,7 +3,7 @@
 //! must find it possible. `flotilla debug recover` gives groups that lost their majority new members in this way.
 
 use crate::disk::Disks;
-use crate::engine::lock;
+use crate::engine::{Engine, lock};
 use crate::error::OpenError;
 use crate::files::{self, Access, Files};
 use crate::limits::AMEND_RING_BYTES;
@@ -11,7 +11,7 @@ use crate::offline::{CACHE_BYTES, Medium, Offline};
 use crate::options::{Identity, Options};
 use crate::recover::open_error;
 use crate::slot::Slot;
-use crate::span::{Piece, Span};
+use crate::span::{Piece, Places, Span};
 use crate::state::KeySpan;
 use crate::store::{Opened, Store};
 use crate::tables::{Base, Broken};
@@ -104,7 +104,8 @@ impl Offline {
         Ok(rows)
     }
 
-    /// Writes the batch's writes and tombstones to the file, as one record, durably. The next start finds the groups with them.
+    /// Writes the batch's births, writes and tombstones to the file, as one record, durably. The next start finds the groups with
+    /// them. A birth may name a split that its parent has not applied yet, if the parent's log holds that entry.
     pub fn amend(self, batch: &LogBatch) -> Result<(), AmendError> {
         let options = Options {
             cache_bytes: CACHE_BYTES,
@@ -124,6 +125,17 @@ impl Offline {
         let written = store.engine.commit_whole(batch);
         store.engine.close_files();
         written
+    }
+}
+
+impl Engine {
+    /// Gives a slot to each child whose split has not been applied. The next start replays the parent up to the split, and maps the
+    /// child's keys to the parent's slots then (`WorkerState::split`).
+    pub(crate) fn place_unsplit_children(&self, batch: &LogBatch) {
+        for birth in batch.births.iter().filter(|birth| birth.split.is_some()) {
+            let places = Arc::new(Places::whole(self.new_slot()));
+            self.memory(0).places.insert(birth.group, places);
+        }
     }
 }
 

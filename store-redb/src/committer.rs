@@ -209,6 +209,7 @@ impl Engine {
         let bytes_max = self.record_bytes_max();
         let mut record = Record::default();
         record.start();
+        self.place_unsplit_children(batch);
         self.events(0, batch)
             .into_iter()
             .for_each(|event| record.put_event(event));
