@@ -16,6 +16,7 @@ pub(crate) mod heartbeats;
 pub(crate) mod join;
 pub(crate) mod placement;
 pub(crate) mod range_clocks;
+pub(crate) mod recovery;
 pub(crate) mod usage;
 
 use multiraft::NodeId;

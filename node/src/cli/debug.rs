@@ -1,10 +1,11 @@
-//! `flotilla debug`: looks into files of nodes that are stopped. Only `recover` writes to them, when it is told to; a node's own start
-//! does the rest.
+//! `flotilla debug`: looks into files of nodes that are stopped. Only `recover apply` write to them.
 
 use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
+use crate::cluster::admission::RULES;
+use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
 use clap::{Args, Subcommand, ValueEnum};
-use multiraft::GroupId;
+use multiraft::{GroupId, NodeId};
 use serde_json::{Map, Value};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ pub(super) enum DebugCommand {
     /// Look into the state file and the log of a stopped node.
     #[command(subcommand)]
     Store(StoreCommand),
-    /// Bring back ranges that lost the majority of their replicas for good.
+    /// Restore service after ranges have permanently lost most or all of their replicas.
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
 }
@@ -185,6 +186,23 @@ fn open(files: &Files) -> Result<Offline, Failure> {
     Offline::open_files(files).map_err(failure)
 }
 
+/// Opens the `cluster.json` of a stopped node in order to change it.
+fn open_cluster_file(data_dir: &Path, node: NodeId) -> Result<ClusterFile, Failure> {
+    let notes = ClusterFile::open(data_dir, node)?;
+    if !notes.belongs() {
+        let message = format!(
+            "there is no cluster.json in {}, or it is empty",
+            data_dir.display()
+        );
+        return Err(Failure::new(Code::Corruption, message).hint("put a copy of it back"));
+    }
+    if notes.needed_rules() > RULES {
+        let message = "a newer version of flotilla ran here";
+        return Err(Failure::new(Code::NewerFormat, message).hint("use that version"));
+    }
+    Ok(notes)
+}
+
 fn failure(error: OpenError) -> Failure {
     match &error {
         OpenError::Locked(path) => {
@@ -314,7 +332,7 @@ mod tests {
         let files = Files::in_directory(directory.path());
         let identity = store_redb::Identity {
             cluster: store_redb::ClusterId([1; 16]),
-            node: multiraft::NodeId(3),
+            node: NodeId(3),
         };
         let options = store_redb::Options::new(1).with_ring(1 << 20);
         let opened = store_redb::Store::open_files(&files, identity, options).expect("a new file");

@@ -7,13 +7,14 @@
 
 use crate::cluster::cluster_file::{ClusterFile, Founding, Met};
 use crate::cluster::disk_history::{self, NOT_TOLD, Start, Wrong, short};
+use crate::cluster::recovery;
 use crate::meta::Refused;
 use crate::meta::command::FENCING_RULES;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
-use transport_quic::Gate;
+use transport_quic::{Gate, MUST_END};
 
 /// The newest rules by which this version applies commands. Version c145072 speaks of none: that is 1. A new form of command is used only
 /// once all nodes have its rules (`ClusterFile::use_rules`).
@@ -97,6 +98,9 @@ pub(crate) struct Admission {
 
 impl Gate for Admission {
     fn banned(&self, node: NodeId) -> Option<String> {
+        if self.cluster_file.is_lost(node) {
+            return Some(recovery::refusal(node));
+        }
         let has_left = self.cluster_file.has_left(node);
         has_left.then(|| Refused::Left { node: node.0 }.to_string())
     }
@@ -146,6 +150,9 @@ impl Gate for Admission {
                 node.0
             ));
         }
+        if self.cluster_file.is_lost(node) {
+            return Err(format!("{}; {MUST_END}", recovery::refusal(node)));
+        }
         if let Some(why) = self.cluster_file.too_old(theirs.rules) {
             return Err(format!("node {} {why}", node.0));
         }
@@ -190,7 +197,6 @@ mod tests {
     use crate::cluster::placement::Placement;
     use std::collections::{BTreeMap, BTreeSet};
     use std::path::Path;
-    use transport_quic::MUST_END;
 
     /// Of node 1.
     fn admission(directory: &Path) -> Admission {
@@ -261,6 +267,21 @@ mod tests {
         let why = later.admit(NodeId(2), 3, &copy.start(3, 9)).unwrap_err();
         assert!(why.contains("refused before"), "{why}");
         assert_eq!(later.admit(NodeId(2), 2, &disk.start(2, 9)), Ok(()));
+    }
+
+    #[test]
+    fn a_node_that_was_declared_lost_is_told_to_wipe_its_disk() {
+        let (directory, disk) = (tempfile::tempdir().unwrap(), Disk::new());
+        let first = admission(directory.path());
+        assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
+        let lost = BTreeSet::from([2, 3]);
+        assert!(first.cluster_file.declare_lost(&lost).unwrap());
+        let later = admission(directory.path());
+        let refused = later.admit(NodeId(2), 2, &disk.start(2, 0)).unwrap_err();
+        assert!(refused.contains(MUST_END), "{refused}");
+        for why in [refused, later.banned(NodeId(3)).unwrap()] {
+            assert!(why.contains("declared lost") && why.contains("Wipe"), "{why}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::cluster::admission::RULES;
 use crate::cluster::disk_history::{STARTS_MAX, Start, short};
 use crate::cluster::join::Welcome;
 use crate::cluster::placement::Placement;
+use crate::cluster::recovery::{self, Unfinished};
 use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
 use crate::meta::{News, NodeRecord, NodeState};
@@ -33,6 +34,8 @@ const RULES_PAUSE: Duration = Duration::from_secs(10);
 /// A node that no process with today's rules ever met is taken for gone after this long, and does not keep newer rules out of use. If it
 /// comes back with older ones, it is refused until it is upgraded.
 const GONE_AFTER: Duration = Duration::from_secs(3600);
+/// The incarnation that marks a node as declared lost. No disk reaches it, so older versions refuse the node too. JSON tools can read it.
+const LOST: u64 = (1 << 53) - 1;
 /// How many copies of one node's disk are remembered.
 const COPIES_MAX: usize = 16;
 /// What to do with a cluster that was begun by mistake.
@@ -73,6 +76,9 @@ pub(crate) struct Notes {
     /// Nodes that have left the cluster for good.
     #[serde(default)]
     left: BTreeSet<u64>,
+    /// The part of a recovery that the meta group has not confirmed yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovery: Option<Unfinished>,
 }
 
 /// A node that said hello, or that the meta group knows.
@@ -138,10 +144,23 @@ impl Notes {
         self.founding.is_some() || self.joined.is_some()
     }
 
+    fn is_lost(&self, node: u64) -> bool {
+        self.met.get(&node).is_some_and(|met| met.incarnation == LOST)
+    }
+
+    fn declare_lost(&mut self, node: u64) {
+        let met = self.met.entry(node).or_insert_with(|| Met::of(0, 0));
+        (met.incarnation, met.rules) = (LOST, RULES);
+        met.starts.clear();
+    }
+
     /// A node's file is remembered once and for all, its address as it was told last.
     fn hear(&mut self, node: &NodeRecord) {
         if node.state == NodeState::Left {
             self.left.insert(node.member.node.0);
+        }
+        if recovery::is_declared_lost(node.state, &node.member.labels) {
+            self.declare_lost(node.member.node.0);
         }
         let Some(file) = node.file else { return };
         let met = self
@@ -221,6 +240,7 @@ impl ClusterFile {
                 given_up: None,
                 pledge_ms: 0,
                 left: BTreeSet::new(),
+                recovery: None,
             },
             Err(error) => {
                 let message = format!("cannot read {}: {error}", path.display());
@@ -312,7 +332,7 @@ impl ClusterFile {
         let mut others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
         others.all(|node| {
             let known = notes.met.get(node).map_or(0, |met| met.rules);
-            known >= rules || (uptime >= GONE_AFTER && !heard.met.contains(node))
+            known >= rules || notes.is_lost(*node) || (uptime >= GONE_AFTER && !heard.met.contains(node))
         })
     }
 
@@ -453,6 +473,63 @@ impl ClusterFile {
     /// Whether the node has left the cluster for good.
     pub(crate) fn has_left(&self, node: NodeId) -> bool {
         self.lock().left.contains(&node.0)
+    }
+
+    /// Returns the nodes that have left the cluster.
+    pub(crate) fn left(&self) -> BTreeSet<u64> {
+        self.lock().left.clone()
+    }
+
+    /// Returns `true` if a recovery has declared the node lost.
+    pub(crate) fn is_lost(&self, node: NodeId) -> bool {
+        self.lock().is_lost(node.0)
+    }
+
+    /// Returns the nodes that recoveries have declared lost.
+    pub(crate) fn lost(&self) -> BTreeSet<u64> {
+        let notes = self.lock();
+        let known = notes.met.keys().copied();
+        known.filter(|node| notes.is_lost(*node)).collect()
+    }
+
+    /// Refuses these nodes from now on. Returns `false` if all of them were refused already.
+    pub(crate) fn declare_lost(&self, nodes: &BTreeSet<u64>) -> Result<bool, Failure> {
+        if nodes.is_subset(&self.lost()) {
+            return Ok(false);
+        }
+        let written = self.change(|notes| nodes.iter().for_each(|node| notes.declare_lost(*node)));
+        written.map(|()| true).map_err(|error| self.unwritten(&error))
+    }
+
+    /// Records the work that a recovery leaves to the running node, and the meta group's new descriptor if it has one.
+    pub(crate) fn begin_recovery(
+        &self,
+        mut work: Unfinished,
+        meta: Option<&RangeDescriptor>,
+    ) -> Result<(), Failure> {
+        let written = self.change(|notes| {
+            if let Some(earlier) = notes.recovery.take() {
+                work.next_id = work.next_id.max(earlier.next_id);
+                work.removed.extend(earlier.removed);
+            }
+            notes.recovery = Some(work);
+            if let Some(meta) = meta {
+                notes.meta = Some(hex(&meta.encode()));
+            }
+        });
+        written.map_err(|error| self.unwritten(&error))
+    }
+
+    /// Returns the part of a recovery that the meta group has not confirmed yet.
+    pub(crate) fn recovery(&self) -> Option<Unfinished> {
+        self.lock().recovery.clone()
+    }
+
+    /// Records that the recovery is complete. If the write fails, the next start repeats the work, which is harmless.
+    pub(crate) fn end_recovery(&self) {
+        if let Err(error) = self.change(|notes| notes.recovery = None) {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record that the recovery is complete");
+        }
     }
 
     /// What the meta group tells of the nodes and of itself.

@@ -27,7 +27,7 @@ pub(crate) fn is_taking<S: State + ?Sized>(rows: &S) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frozen {
     /// By the entry with this index.
-    at: u64,
+    pub(crate) at: u64,
     pub(crate) into: u64,
 }
 
@@ -221,6 +221,17 @@ impl<S: State> Merging<'_, S> {
         let is_next = |taking: &Taking| taking.attempt == attempt && taking.next == number;
         self.taking().filter(is_next).ok_or(Refused::Superseded)
     }
+}
+
+/// Returns the neighbour whose rows the range is receiving, and the index of that neighbour's freeze.
+pub(crate) fn incoming(rows: &impl State) -> Option<(u64, u64)> {
+    load::<Taking>(rows, TAKING).map(|taking| (taking.right.group.0, taking.frozen))
+}
+
+/// Returns the id of the absorbed neighbour if this row records a completed merge.
+pub(crate) fn absorbed(key: &[u8], row: &[u8]) -> Option<u64> {
+    let id = key.strip_prefix(DECIDED)?.try_into().ok()?;
+    (postcard::from_bytes(row) == Ok(Decided::Absorbed)).then(|| u64::from_be_bytes(id))
 }
 
 fn load<T: DeserializeOwned>(rows: &impl State, key: &[u8]) -> Option<T> {

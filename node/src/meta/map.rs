@@ -4,6 +4,7 @@
 use super::answer::KnownRange;
 use super::encoding::Described;
 use super::limits::REPLICAS_MAX;
+use super::record::{NodeRecord, Settings};
 use super::rows::{self, GroupRow, Ledger, Table};
 use crate::descriptor::RangeDescriptor;
 use crate::kv::State;
@@ -161,6 +162,34 @@ pub(crate) fn generations<S: State + ?Sized>(state: &S) -> BTreeMap<u64, Option<
         },
     );
     found
+}
+
+/// The part of the meta group's state that `flotilla debug recover` plans from.
+pub(crate) struct Contents {
+    /// The map, in key order.
+    pub(crate) ranges: Vec<KnownRange>,
+    /// The lowest id that has not been granted.
+    pub(crate) next_id: u64,
+    pub(crate) nodes: Vec<NodeRecord>,
+    /// The labels that operators have set, by node.
+    pub(crate) labels: BTreeMap<u64, rows::Labels>,
+    pub(crate) settings: Settings,
+}
+
+/// Reads the map, the nodes and the placement rules.
+pub(crate) fn contents<S: State + ?Sized>(state: &S) -> Contents {
+    let nodes = rows::nodes(state);
+    let labels = nodes.iter().filter_map(|record| {
+        let id = record.member.node.0;
+        Some((id, rows::get(state, &rows::numbered(Table::Labels, id))?))
+    });
+    Contents {
+        ranges: rows::all(state, Table::Ranges),
+        next_id: rows::ledger(state).next_id,
+        labels: labels.collect(),
+        nodes,
+        settings: rows::settings(state),
+    }
 }
 
 /// Compares with what is known of the same group: the row to write, or why there is none to write.

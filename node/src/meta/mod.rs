@@ -41,7 +41,7 @@ pub use condition::Condition;
 pub use due::Due;
 pub use evaluate::evaluate;
 pub use ids::Ids;
-pub(crate) use map::generations;
+pub(crate) use map::{contents, generations};
 pub use query::Query;
 pub use record::{
     Addresses, Ending, JournalEntry, JournalKind, Member, NodeRecord, NodeState, Operation, OperationKind,

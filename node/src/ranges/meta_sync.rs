@@ -6,11 +6,12 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::disk_history;
 use crate::cluster::gossip;
 use crate::cluster::live_peers;
+use crate::cluster::recovery;
 use crate::descriptor::RangeDescriptor;
 use crate::meta::encoding::Described;
 use crate::meta::{
-    Addresses, Command, Due, Failed, Fleet, Ids, Member, MetaClient, NodeRecord, NodeState, Placement,
-    Refused, Reported,
+    Addresses, Command, Due, Failed, Fleet, Ids, KnownRange, Member, MetaClient, NodeRecord, NodeState,
+    Placement, Refused, Reported,
 };
 use crate::options::NodeOptions;
 use crate::view::View;
@@ -33,6 +34,8 @@ const GATHER: Duration = Duration::from_millis(100);
 const RIVALS_CALL: Duration = Duration::from_secs(10);
 /// How often to read the map while it changes.
 const MAP_INTERVAL: Duration = Duration::from_secs(5);
+/// For this long after its start, a node of a recovered cluster reads the map whenever it has changed.
+const AFTER_RECOVERY: Duration = Duration::from_secs(60);
 /// How long one request to the meta group may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -228,6 +231,9 @@ impl MetaSync {
         let ranges = fleet.ranges;
         self.hear(fleet);
         self.forget_left();
+        recovery::finish(&self.client, &self.cluster_file, self.member.node).await?;
+        let lost = recovery::undeclared(&self.cluster_file, &self.fleet.borrow());
+        recovery::declare(&self.client, &lost).await?;
         let is_outdated = self.view.is_outdated(ranges);
         let learn = |ranges: &[RangeDescriptor]| self.view.learn(ranges);
         self.client.read_map(|| is_outdated, learn).await?;
@@ -246,10 +252,13 @@ impl MetaSync {
     async fn follow(&self, placement: Placement, read: &mut (u64, Option<Instant>)) -> Result<(), Failed> {
         let version = placement.map_version;
         self.placement.send_replace(Some(placement));
-        if read.0 == version || read.1.is_some_and(|at| at.elapsed() < MAP_INTERVAL) {
+        // After a recovery the routes may point to lost nodes, which cannot redirect a request.
+        let is_urgent = self.began.elapsed() < AFTER_RECOVERY && !self.cluster_file.lost().is_empty();
+        if read.0 == version || (!is_urgent && read.1.is_some_and(|at| at.elapsed() < MAP_INTERVAL)) {
             return Ok(());
         }
         let map = self.client.map().await?;
+        self.report_missing(&map);
         let ranges: Vec<RangeDescriptor> = map.iter().map(|known| known.range.0.clone()).collect();
         self.view.learn(&ranges);
         let routes = self.view.routes();
@@ -261,6 +270,15 @@ impl MetaSync {
         }
         *read = (version, Some(Instant::now()));
         Ok(())
+    }
+
+    /// Reports again the ranges that this node leads and that the map lacks. The map rejects a report while it holds a newer range with
+    /// the same keys, which a recovery may have removed since.
+    fn report_missing(&self, map: &[KnownRange]) {
+        let mapped: BTreeSet<GroupId> = map.iter().map(|known| known.range.group).collect();
+        let led = self.view.led_here().into_iter();
+        led.filter(|group| *group != GroupId::META && !mapped.contains(group))
+            .for_each(|group| self.due.note(group));
     }
 
     /// The meta group's leader founds the cluster: with what it began with, which all nodes know alike.
@@ -328,6 +346,9 @@ impl MetaSync {
         loop {
             self.due.woken().await;
             tokio::time::sleep(GATHER).await; // pace: a split, an election of many groups come together
+            while self.cluster_file.recovery().is_some() {
+                tokio::time::sleep(GATHER).await; // pace: the map rejects new ranges until their ids are reserved
+            }
             let report = || {
                 self.due
                     .report(&self.client, self.member.node, |group| self.reported(group))

@@ -6,6 +6,8 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+mod losses;
+
 const KEYS: usize = 400;
 
 /// Keys of all ranges: a new cluster cuts them by hexadecimal digits.
@@ -48,15 +50,36 @@ fn connection(node: &Node) -> redis::Connection {
     client.get_connection().expect("a ready node takes connections")
 }
 
-/// What `flotilla` says of the cluster in JSON; empty: it does not answer.
-fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
-    let words: Vec<&str> = line.split_whitespace().chain(["-o", "json"]).collect();
-    let node = cluster
+fn running(cluster: &Cluster) -> &Node {
+    cluster
         .nodes
         .iter()
         .find(|node| node.is_running())
-        .expect("one runs");
-    let told = ask(cluster.dir.path(), node, &words);
+        .expect("a node runs")
+}
+
+/// Starts a new node that joins the cluster.
+fn join(cluster: &mut Cluster) {
+    let (id, dir) = (cluster.nodes.len() + 1, cluster.dir.path());
+    run(&[
+        "cert",
+        "node",
+        "--dir",
+        text(dir),
+        "--host",
+        "127.0.0.1",
+        "--id",
+        &id.to_string(),
+    ]);
+    let mut node = Node::joining(id, free_ports(1)[0], dir, running(cluster).quic_port);
+    node.spawn();
+    cluster.nodes.push(node);
+}
+
+/// What `flotilla` says of the cluster in JSON; empty: it does not answer.
+fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
+    let words: Vec<&str> = line.split_whitespace().chain(["-o", "json"]).collect();
+    let told = ask(cluster.dir.path(), running(cluster), &words);
     let told: Option<Value> = serde_json::from_slice(&told.stdout).ok();
     let items = told.and_then(|told| told["items"].as_array().cloned());
     items.unwrap_or_default()
@@ -66,8 +89,7 @@ fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
 fn order(cluster: &Cluster, line: &str) {
     let words: Vec<&str> = line.split_whitespace().collect();
     wait_until(line, || {
-        let told = ask(cluster.dir.path(), &cluster.nodes[0], &words);
-        told.status.success()
+        ask(cluster.dir.path(), running(cluster), &words).status.success()
     });
 }
 
@@ -200,17 +222,12 @@ fn one_node_of_three_goes_on_with_everything_and_the_cluster_grows_again() {
         });
         let log = std::fs::read_to_string(&lost.log).expect("a log");
         assert_eq!(status.expect("it ended").code(), Some(72), "{log}");
+        assert!(log.contains("declared lost by `flotilla debug recover`"), "{log}");
     }
     check(&cluster.nodes[0], 2);
 
-    for id in [4, 5] {
-        let words = ["cert", "node", "--dir", text(&dir), "--host", "127.0.0.1", "--id"];
-        run(&[&words[..], &[&id.to_string()]].concat());
-        let port = cluster.nodes[0].quic_port;
-        let mut node = Node::joining(id, free_ports(1)[0], &dir, port);
-        node.spawn();
-        cluster.nodes.push(node);
-    }
+    join(&mut cluster);
+    join(&mut cluster);
     cluster.wait_ready();
     wait_until("every range has three voters again", || {
         have_voters(&cluster, RANGES, 3)

@@ -1,19 +1,17 @@
-//! What `collect` says of a stopped node: each of its replicas as a start would find it, and the keys that it has once its whole log is
-//! applied. Reads only.
+//! The output of `collect`: each replica of a stopped node as it would be once its whole log is applied. This file only reads.
 
+use super::replay::{MergeRows, Replay, has_state, in_force, last, unapplied};
+use super::span::Range;
 use crate::cli::debug::failure;
-use crate::cli::output::json_bytes;
-use crate::descriptor::RangeDescriptor;
-use crate::exit::{Code, Failure};
-use crate::merge::is_merge;
-use crate::merge::steps::{BEHIND, FROZEN, Frozen, Merging, Neighbour};
-use crate::meta;
-use crate::options::values::{hex, unhex};
-use crate::split::{NewRange, Split, is_split};
+use crate::cluster::cluster_file::ClusterFile;
+use crate::exit::Failure;
+use crate::merge::steps::{BEHIND, FROZEN, absorbed, incoming};
+use crate::meta::{self, NodeState, Settings};
+use crate::options::values::hex;
+use crate::split::NewRange;
 use bytes::Bytes;
-use multiraft::{Entry, EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup, Stamp};
+use multiraft::{EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use store_redb::Offline;
 
@@ -33,10 +31,26 @@ pub(super) struct Info {
     /// By range: the lowest replica that may still come to live there.
     pub(super) tombstones: BTreeMap<u64, u64>,
     pub(super) items: Vec<Replica>,
+    /// `None` in a file of an older version, which also lacks the other fields that have defaults.
+    #[serde(default)]
+    pub(super) notes: Option<Notes>,
 }
 
-/// One of its replicas.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The contents of the node's `cluster.json` that matter to a plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Notes {
+    /// All nodes that this node has heard of.
+    pub(super) nodes: BTreeSet<u64>,
+    pub(super) left: BTreeSet<u64>,
+    /// Nodes that an earlier recovery declared lost.
+    pub(super) lost: BTreeSet<u64>,
+    /// The generation of the meta group's descriptor that this node heard last.
+    pub(super) meta_generation: u64,
+}
+
+/// A replica on a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Replica {
     /// The range.
@@ -60,6 +74,52 @@ pub(super) struct Replica {
     pub(super) absorbs: Vec<Absorb>,
     /// Of the meta group: the newest generation that it knows of each range; None: that was merged away.
     pub(super) generations: BTreeMap<u64, Option<u64>>,
+    /// The left neighbour, if this range is frozen for a merge.
+    #[serde(default)]
+    pub(super) frozen_into: Option<u64>,
+    /// The right neighbour whose rows this range has begun to receive.
+    #[serde(default)]
+    pub(super) receives: Option<u64>,
+    /// All ranges that were merged into this one, directly or through others.
+    #[serde(default)]
+    pub(super) absorbed: BTreeSet<u64>,
+    /// The state of the meta group, if this is one of its replicas.
+    #[serde(default)]
+    pub(super) meta: Option<MetaState>,
+    /// Set by the planner for a replica that exists only as a split in its parent's log.
+    #[serde(skip)]
+    pub(super) parent: Option<Parent>,
+}
+
+/// The entry in another range's log that creates a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Parent {
+    pub(super) id: u64,
+    pub(super) index: u64,
+}
+
+/// The state of the meta group once its whole log is applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct MetaState {
+    pub(super) map: Vec<MappedRange>,
+    /// The lowest id that has not been granted.
+    pub(super) next_id: u64,
+    /// All nodes, including those that have left.
+    pub(super) nodes: BTreeSet<u64>,
+    pub(super) left: BTreeSet<u64>,
+    /// The labels that operators have set, by node.
+    pub(super) labels: BTreeMap<u64, BTreeMap<String, String>>,
+    pub(super) settings: Settings,
+}
+
+/// A range in the meta group's map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MappedRange {
+    pub(super) id: u64,
+    pub(super) range: Range,
+    /// The node of each replica.
+    pub(super) nodes: BTreeMap<u64, u64>,
 }
 
 /// An entry by which a range takes the keys of its right neighbour.
@@ -110,113 +170,45 @@ impl Members {
     }
 }
 
-/// The keys of a range.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Range {
-    pub(super) start: Key,
-    /// None: to the end of the key space.
-    pub(super) end: Option<Key>,
-    pub(super) generation: u64,
-}
-
-impl Range {
-    pub(super) fn of(range: &RangeDescriptor) -> Range {
-        Range {
-            start: Key(range.start.to_vec()),
-            end: range.end.as_ref().map(|end| Key(end.to_vec())),
-            generation: range.generation,
-        }
-    }
-}
-
-/// A range that is about to begin.
+/// A range that a split in the log will create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Unborn {
     pub(super) id: u64,
     pub(super) range: Range,
-}
-
-/// A key, written as everywhere in our JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "Value", into = "Value")]
-pub(super) struct Key(pub(super) Vec<u8>);
-
-impl From<Key> for Value {
-    fn from(key: Key) -> Value {
-        json_bytes(&key.0)
-    }
-}
-
-impl TryFrom<Value> for Key {
-    type Error = &'static str;
-
-    fn try_from(value: Value) -> Result<Key, &'static str> {
-        let text = |name: &str| value.get(name).and_then(Value::as_str);
-        let bytes = match (text("utf8"), text("hex")) {
-            (Some(text), _) => Some(text.as_bytes().to_vec()),
-            (None, digits) => digits.and_then(unhex).map(|bytes| bytes.to_vec()),
-        };
-        bytes.map(Key).ok_or("a key is {\"utf8\":...} or {\"hex\":...}")
-    }
+    /// The index of the split in the parent's log.
+    #[serde(default)]
+    pub(super) index: u64,
+    #[serde(default)]
+    pub(super) members: Option<Members>,
 }
 
 impl Info {
-    /// Of an open file.
-    pub(super) fn of(offline: &Offline) -> Result<Info, Failure> {
+    /// Reads a node's store and its `cluster.json`.
+    pub(super) fn of(offline: &Offline, notes: &ClusterFile) -> Result<Info, Failure> {
         let identity = offline.identity();
-        let tombstones = offline.tombstones();
-        let may_come = |new: &NewRange| {
-            let here = new.range.replica_on(identity.node);
-            let lowest = tombstones.get(&new.range.group);
-            let is_known = |group: &RestoredGroup| group.group == new.range.group && has_state(group);
-            here.is_some_and(|replica| lowest.is_none_or(|lowest| replica >= *lowest))
-                && !offline.groups().iter().any(is_known)
-        };
-        let mut items = Vec::new();
-        for found in offline.groups() {
-            let barred = offline.value(found.group, BARRED).map_err(failure)?;
-            let mut item = Replica {
-                is_barred: barred.is_some(),
-                ..Replica::of(found)
-            };
-            if item.has_state {
-                let Unrolled {
-                    range,
-                    parts,
-                    absorbs,
-                    ..
-                } = Unrolled::of(offline, found)?;
-                let unborn = parts.iter().filter(|new| may_come(new)).map(|new| Unborn {
-                    id: new.range.group.0,
-                    range: Range::of(&new.range),
-                });
-                item.unborn = unborn.collect();
-                item.range = Some(Range::of(&range));
-                item.absorbs = absorbs;
-                if found.group == GroupId::META {
-                    item.generations = generations(offline, &found.restored)?;
-                }
-            }
-            items.push(item);
-        }
+        let items = offline.groups().iter().map(|found| Replica::of(offline, found));
+        let tombstones = offline.tombstones().into_iter();
         Ok(Info {
             cluster: identity.cluster.to_string(),
             node: identity.node.0,
             file: hex(&offline.file_uuid()),
             last_record: offline.last_record(),
-            tombstones: tombstones
-                .iter()
-                .map(|(group, lowest)| (group.0, lowest.0))
-                .collect(),
-            items,
+            tombstones: tombstones.map(|(group, lowest)| (group.0, lowest.0)).collect(),
+            items: items.collect::<Result<_, _>>()?,
+            notes: Some(Notes {
+                nodes: notes.nodes().keys().map(|node| node.0).collect(),
+                left: notes.left(),
+                lost: notes.lost(),
+                meta_generation: notes.meta().map_or(0, |meta| meta.generation),
+            }),
         })
     }
 }
 
 impl Replica {
-    fn of(found: &RestoredGroup) -> Replica {
+    fn of(offline: &Offline, found: &RestoredGroup) -> Result<Replica, Failure> {
         let restored = &found.restored;
-        Replica {
+        let mut item = Replica {
             id: found.group.0,
             replica: found.replica.0,
             term: restored.hard_state.term.0,
@@ -225,51 +217,87 @@ impl Replica {
             applied: restored.applied.0,
             members: Members::of(in_force(restored)),
             has_state: has_state(found),
-            is_barred: false,
-            range: None,
-            unborn: Vec::new(),
-            absorbs: Vec::new(),
-            generations: BTreeMap::new(),
+            is_barred: offline.value(found.group, BARRED).map_err(failure)?.is_some(),
+            ..Replica::default()
+        };
+        if !item.has_state {
+            return Ok(item);
+        }
+        let replay = Replay::of(found, merge_rows(offline, found.group)?, Index(u64::MAX))?;
+        let children = replay
+            .children
+            .iter()
+            .filter(|(_, child)| may_be_created(offline, child));
+        let unborn = children.map(|(index, child)| Unborn {
+            id: child.range.group.0,
+            range: Range::of(&child.range),
+            index: index.0,
+            members: Some(Members::of(&child.membership)),
+        });
+        item.unborn = unborn.collect();
+        item.range = Some(Range::of(&replay.range));
+        item.frozen_into = replay.frozen().map(|frozen| frozen.into);
+        item.receives = incoming(&replay.rows).map(|(right, _)| right);
+        item.absorbed = replay
+            .rows
+            .iter()
+            .filter_map(|(key, row)| absorbed(key, row))
+            .collect();
+        item.absorbs = replay.absorbs;
+        if found.group == GroupId::META {
+            let rows = meta_rows(offline, restored)?;
+            item.generations = meta::generations(&rows);
+            item.meta = Some(MetaState::of(&rows));
+        }
+        Ok(item)
+    }
+}
+
+/// Returns `true` if applying the split would create a replica of the child on this node.
+fn may_be_created(offline: &Offline, child: &NewRange) -> bool {
+    let group = child.range.group;
+    let Some(replica) = child.range.replica_on(offline.identity().node) else {
+        return false;
+    };
+    let exists =
+        |found: &RestoredGroup| found.group == group && (has_state(found) || found.replica > replica);
+    !offline.groups().iter().any(exists)
+        && offline
+            .tombstones()
+            .get(&group)
+            .is_none_or(|lowest| replica >= *lowest)
+}
+
+impl MetaState {
+    fn of(rows: &BTreeMap<Bytes, Bytes>) -> MetaState {
+        let contents = meta::contents(rows);
+        let map = contents.ranges.iter().map(|known| MappedRange {
+            id: known.range.group.0,
+            range: Range::of(&known.range),
+            nodes: Members::of(&known.range.membership()).nodes,
+        });
+        let left = contents
+            .nodes
+            .iter()
+            .filter(|record| record.state == NodeState::Left);
+        MetaState {
+            map: map.collect(),
+            next_id: contents.next_id,
+            nodes: contents.nodes.iter().map(|record| record.member.node.0).collect(),
+            left: left.map(|record| record.member.node.0).collect(),
+            labels: contents.labels,
+            settings: contents.settings,
         }
     }
 }
 
-/// The end of the log.
-pub(super) fn last(restored: &Restored) -> EntryId {
-    restored
-        .entries
-        .last()
-        .map_or(restored.truncated, |entry| entry.id)
+/// Reads the rows in which a range records its merges, as of the last checkpoint.
+pub(super) fn merge_rows(offline: &Offline, group: GroupId) -> Result<MergeRows, Failure> {
+    offline.rows(group, (FROZEN, Some(BEHIND))).map_err(failure)
 }
 
-/// The last membership in the log.
-pub(super) fn in_force(restored: &Restored) -> &Membership {
-    membership_at(restored, Index(u64::MAX))
-}
-
-fn membership_at(restored: &Restored, index: Index) -> &Membership {
-    let upto = restored.entries.iter().rev();
-    let mut upto = upto.skip_while(|entry| entry.id.index > index);
-    let found = upto.find_map(|entry| match &entry.payload {
-        Payload::Membership(membership) => Some(&**membership),
-        _ => None,
-    });
-    found.unwrap_or(&restored.membership)
-}
-
-/// False: a message made it, and it waits for a snapshot.
-pub(super) fn has_state(found: &RestoredGroup) -> bool {
-    !found.descriptor.is_empty()
-}
-
-/// The entries that a start applies, if all of the log counts.
-fn unapplied(restored: &Restored) -> impl Iterator<Item = &Entry> {
-    let entries = restored.entries.iter();
-    entries.filter(|entry| entry.id.index > restored.applied)
-}
-
-/// What the meta group knows of generations once its whole log is applied.
-fn generations(offline: &Offline, restored: &Restored) -> Result<BTreeMap<u64, Option<u64>>, Failure> {
+/// Returns the rows of the meta group once its whole log is applied.
+pub(super) fn meta_rows(offline: &Offline, restored: &Restored) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
     let mut rows = offline.rows(GroupId::META, (&[], None)).map_err(failure)?;
     let mut applier = meta::Applier::begin(&mut rows);
     for entry in unapplied(restored) {
@@ -278,74 +306,5 @@ fn generations(offline: &Offline, restored: &Restored) -> Result<BTreeMap<u64, O
         }
     }
     applier.finish();
-    Ok(meta::generations(&rows))
-}
-
-/// A range while its log is applied, as far as its keys go: as `apply.rs` does it.
-struct Unrolled<'a> {
-    range: RangeDescriptor,
-    members: &'a Membership,
-    /// The rows by which merges are decided.
-    rows: BTreeMap<Bytes, Bytes>,
-    /// What is split off it.
-    parts: Vec<NewRange>,
-    absorbs: Vec<Absorb>,
-}
-
-impl<'a> Unrolled<'a> {
-    /// The range once the whole log is applied.
-    fn of(offline: &Offline, found: &'a RestoredGroup) -> Result<Unrolled<'a>, Failure> {
-        let restored = &found.restored;
-        let range = RangeDescriptor::decode(&found.descriptor);
-        let range = range.map_err(|error| Failure::new(Code::Corruption, error.to_string()))?;
-        let mut unrolled = Unrolled {
-            range,
-            members: membership_at(restored, restored.applied),
-            rows: offline
-                .rows(found.group, (FROZEN, Some(BEHIND)))
-                .map_err(failure)?,
-            parts: Vec::new(),
-            absorbs: Vec::new(),
-        };
-        for entry in unapplied(restored) {
-            match &entry.payload {
-                Payload::Membership(membership) => {
-                    unrolled.members = membership;
-                    unrolled.range.replicas.clone_from(&membership.nodes);
-                    unrolled.range.generation += u64::from(!unrolled.is_frozen());
-                }
-                Payload::Command(stamp, payload) if found.group != GroupId::META => {
-                    unrolled.command(entry.id.index.0, *stamp, payload);
-                }
-                Payload::Command(..) | Payload::Noop(_) => {}
-            }
-        }
-        Ok(unrolled)
-    }
-
-    fn is_frozen(&self) -> bool {
-        Frozen::load(&self.rows).is_some()
-    }
-
-    fn command(&mut self, index: u64, stamp: Stamp, payload: &[u8]) {
-        if is_split(payload) && !self.is_frozen() {
-            let split = Split::decode(payload);
-            if let Ok((stays, others)) = split.and_then(|split| split.cut(&self.range, self.members)) {
-                self.range = stays;
-                self.parts.extend(others);
-            }
-        } else if is_merge(payload) {
-            let left = Range::of(&self.range);
-            let (rows, range) = (&mut self.rows, &mut self.range);
-            let done = Merging { rows, range }.apply(index, crate::kv::clock_repair::time_of(stamp), payload);
-            if let Ok((_, Some(Neighbour::Absorbed(right)))) = done {
-                self.absorbs.push(Absorb {
-                    index,
-                    left,
-                    id: right.group.0,
-                    right: Range::of(&right),
-                });
-            }
-        }
-    }
+    Ok(rows)
 }

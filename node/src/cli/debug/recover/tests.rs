@@ -1,5 +1,7 @@
 //! The three commands on the data directory of one node that is left of three.
 
+use super::plan::{Plan, Verdict};
+use super::span::Key;
 use super::*;
 use crate::cluster::cluster_file::Founding;
 use crate::cluster::placement::Placement;
@@ -9,13 +11,14 @@ use crate::kv::split::Totals;
 use crate::merge::Merge;
 use crate::meta::encoding::Described;
 use crate::meta::{Addresses, Command, Member};
+use crate::options::values::hex;
 use crate::split::{Part, Split};
 use bytes::Bytes;
 use multiraft::{
-    Completion, CompletionSink, Entry, EntryId, GroupWrite, HardState, Index, Life, LogBatch, Payload,
-    RaftStorage, ReplicaId, Stamp, Term, WriteId,
+    Completion, CompletionSink, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Life, LogBatch,
+    NodeId, Payload, RaftStorage, ReplicaId, Stamp, Term, WriteId,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use store_redb::{ClusterId, Files, Identity, Options, Store};
 
@@ -57,9 +60,13 @@ impl Left {
         assert!(opened.store.commit_once());
     }
 
+    fn info(&self) -> Info {
+        collect(self.0.path(), &LogDirectory::default()).unwrap()
+    }
+
     fn plan(&self, change: impl FnOnce(&mut Plan)) {
-        let info = Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap();
-        let mut plan = plan::plan(&[info], None).unwrap();
+        let info = self.info();
+        let mut plan = planner::plan(&[info], None, false).unwrap();
         change(&mut plan);
         std::fs::write(self.0.path().join("plan"), write(PLAN, &plan)).unwrap();
     }
@@ -71,12 +78,12 @@ impl Left {
             log: LogDirectory::default(),
             yes,
         };
-        apply(&arguments, Format::Table).map_err(|failure| failure.code)
+        apply::run(&arguments, Format::Table).map_err(|failure| failure.code)
     }
 
     fn verdicts(&self) -> Vec<Verdict> {
-        let info = Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap();
-        let plan = plan::plan(&[info], None).unwrap();
+        let info = self.info();
+        let plan = planner::plan(&[info], None, false).unwrap();
         plan.items.iter().map(|item| item.verdict).collect()
     }
 }
@@ -99,8 +106,9 @@ fn nothing_is_changed_without_yes_and_nothing_twice_with_it() {
         );
     }
     let notes = ClusterFile::open(left.0.path(), NodeId(1)).unwrap();
-    let known = [2, 3].map(|lost| notes.met(NodeId(lost)).map(|known| known.incarnation));
-    assert_eq!(known, [Some(NEVER); 2]);
+    assert_eq!(notes.lost(), BTreeSet::from([2, 3]));
+    let meta = left.info().items.remove(0);
+    assert_eq!(notes.meta().unwrap().generation, meta.range.unwrap().generation);
 }
 
 #[test]
@@ -141,7 +149,7 @@ fn what_is_written_is_read_and_other_files_are_named() {
         failure.code == Code::Usage && failure.message.contains("RecoveryPlan"),
         "{failure}"
     );
-    let text = render_plan(&plan, KeyFormat::Escaped, Format::Table);
+    let text = render::plan(&plan, KeyFormat::Escaped);
     assert!(text.contains("Nodes 2, 3 must never be started again"), "{text}");
     let bytes = Key(b"\x00\xff".to_vec());
     assert_eq!(Key::try_from(Value::from(bytes.clone())), Ok(bytes));
@@ -151,7 +159,7 @@ impl Left {
     /// What `collect` says of a group after these commands were added to its log.
     fn after(&self, group: GroupId, commands: Vec<Bytes>) -> info::Replica {
         let of = |info: Info| info.items.into_iter().find(|item| item.id == group.0).unwrap();
-        let before = of(Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap());
+        let before = of(self.info());
         let entries = (before.last.index + 1..)
             .zip(commands)
             .map(|(index, command)| Entry {
@@ -174,7 +182,7 @@ impl Left {
             writes: vec![write],
             ..LogBatch::default()
         });
-        of(Info::of(&open(&Files::in_directory(self.0.path())).unwrap()).unwrap())
+        of(self.info())
     }
 }
 
@@ -205,11 +213,11 @@ fn a_merge_counts_only_if_the_log_takes_it() {
     let refused = vec![split.encode(), begin(1, 7).encode(), decline.encode(), absorb(7)];
     let found = left.after(group, refused);
     assert_eq!(
-        (found.range.unwrap().end, found.absorbs),
+        (found.range.unwrap().span.end, found.absorbs),
         (Some(Key(b"m".to_vec())), vec![])
     );
     let found = left.after(group, vec![begin(2, 8).encode(), absorb(7), absorb(8)]);
-    assert_eq!((found.range.unwrap().end, found.absorbs.len()), (None, 1));
+    assert_eq!((found.range.unwrap().span.end, found.absorbs.len()), (None, 1));
     assert_eq!(
         (found.absorbs[0].index, found.absorbs[0].id),
         (found.last.index, 90)
@@ -237,4 +245,96 @@ fn collect_says_what_the_meta_group_knows_of_ranges() {
     ];
     let found = Left::new().after(GroupId::META, commands.iter().map(Command::encode).collect());
     assert_eq!(found.generations, BTreeMap::from([(2, Some(2)), (3, None)]));
+    let map = found.meta.unwrap().map;
+    assert_eq!(
+        (map.len(), &map[0].range.span.end),
+        (1, &Some(Key(b"m".to_vec())))
+    );
+}
+
+#[test]
+fn an_unapplied_split_and_an_open_merge_are_finished_by_one_recovery() {
+    let (left, group) = (Left::new(), GroupId(2));
+    let (start, generation) = (Slice(b"m"), 1);
+    let parts = vec![Part { start, group: 90 }];
+    let begin = Merge::Begin {
+        right: described(90, b"m", None),
+        frozen: 4,
+        attempt: 7,
+        totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
+    };
+    let found = left.after(group, vec![Split { generation, parts }.encode(), begin.encode()]);
+    assert_eq!((found.receives, found.unborn.len()), (Some(90), 1));
+    left.plan(|_| {});
+    for _ in 0..2 {
+        assert_eq!(left.apply(true), Ok(()));
+        assert_eq!(left.verdicts(), [Verdict::Works; 3]);
+    }
+    assert!(
+        left.info()
+            .items
+            .iter()
+            .all(|item| item.receives.is_none() && item.unborn.is_empty())
+    );
+}
+
+#[test]
+fn a_frozen_range_thaws_and_its_generation_rises() {
+    let (left, group) = (Left::new(), GroupId(2));
+    let (generation, into) = (1, 77);
+    let found = left.after(group, vec![Merge::Freeze { generation, into }.encode()]);
+    assert_eq!(found.frozen_into, Some(into));
+    left.plan(|_| {});
+    assert_eq!(left.apply(true), Ok(()));
+    let found = left.info().items.remove(1);
+    assert!(found.frozen_into.is_none() && found.range.unwrap().generation > 8);
+}
+
+#[test]
+fn an_apply_that_was_interrupted_after_cluster_json_is_repeated() {
+    let left = Left::new();
+    let notes = ClusterFile::open(left.0.path(), NodeId(1)).unwrap();
+    notes.declare_lost(&BTreeSet::from([2, 3])).unwrap();
+    assert_eq!(left.apply(true), Ok(()));
+    assert_eq!(left.verdicts(), [Verdict::Works; 2]);
+}
+
+#[test]
+fn the_recovered_meta_group_skips_all_ids_of_the_plan() {
+    let (left, node) = (Left::new(), NodeId(1));
+    let (nodes, ranges) = (
+        vec![Member::expected(node, "")],
+        vec![described(1, b"", Some(b""))],
+    );
+    left.after(GroupId::META, vec![Command::Bootstrap { nodes, ranges }.encode()]);
+    let mut used = 0;
+    left.plan(|plan| used = plan.next_id);
+    assert_eq!(left.apply(true), Ok(()));
+    assert!(used > 1 << 20 && left.info().items.remove(0).meta.unwrap().next_id >= used);
+}
+
+#[test]
+fn files_and_plans_of_the_previous_release_are_read() {
+    let info = r#"{"cluster":"07","node":1,"file":"01","lastRecord":9,"tombstones":{},"items":[{"id":2,"replica":1,"term":1,
+        "last":{"term":1,"index":3},"commit":3,"applied":0,"hasState":true,"isBarred":false,"absorbs":[],"generations":{},
+        "members":{"voters":[1,2,3],"outgoing":[],"learners":[],"nodes":{"1":1,"2":2,"3":3}},
+        "range":{"start":{"utf8":""},"end":{"utf8":"m"},"generation":2},
+        "unborn":[{"id":9,"range":{"start":{"utf8":"m"},"end":{"utf8":"t"},"generation":2}}]}]}"#;
+    let plan = planner::plan(&[serde_json::from_str(info).unwrap()], None, false).unwrap();
+    let text = render::plan(&plan, KeyFormat::Escaped);
+    for said in ["Keys from `t` on are lost", "new parts (9)", "An older version"] {
+        assert!(text.contains(said), "{text}");
+    }
+    let left = Left::new();
+    let info = left.info();
+    let plan = serde_json::json!({
+        "kind": PLAN, "cluster": info.cluster, "lost": [2, 3], "gaps": [],
+        "nodes": [{"node": 1, "file": info.file, "lastRecord": info.last_record}],
+        "items": [{"id": 2, "range": null, "verdict": "recovered", "unborn": [], "survivor": {
+            "node": 1, "replica": 1, "last": {"term": 0, "index": 0}, "cut": null, "behind": 0, "commit": 0,
+            "mayMissWrites": true, "term": 1 << 20, "ends": []}}],
+    });
+    std::fs::write(left.0.path().join("plan"), plan.to_string()).unwrap();
+    assert_eq!(left.apply(true), Ok(()));
+    assert_eq!(left.verdicts(), [Verdict::Recovered, Verdict::Works]);
 }

@@ -1,64 +1,64 @@
-//! What is written into a node's log, and that it is recognised.
+//! The entries that a plan adds to a node's log, and that a second run recognises them.
 
-use super::super::info::Place;
 use super::super::plan::{End, Verdict};
+use super::super::span::Span;
 use super::*;
-use bytes::Bytes;
-use multiraft::Restored;
 
-const TERM: u64 = 1 << 20;
+const GROUP: GroupId = GroupId(7);
 
-/// Three voters; the last of four entries is not committed.
-fn found(group: GroupId, replica: u64) -> RestoredGroup {
+fn range(start: &str, end: Option<&str>, generation: u64) -> Range {
+    let key = |key: &str| Key(key.as_bytes().to_vec());
+    let (start, end) = (key(start), end.map(key));
+    let span = Span { start, end };
+    Range { span, generation }
+}
+
+/// Returns a replica of a range with all keys and three voters. The last of its four entries is not committed.
+fn found(replica: u64) -> RestoredGroup {
     let entry = |index| Entry {
         id: EntryId::new(3, index),
         payload: Payload::Noop(Stamp(1)),
     };
+    let membership = Membership::of_voters((1..=3).map(|id| (ReplicaId(id), NodeId(id))));
     RestoredGroup {
-        group,
+        group: GROUP,
         replica: ReplicaId(replica),
+        descriptor: descriptor(GROUP.0, &range("", None, 1), &membership).encode(),
         restored: Restored {
-            membership: Membership::of_voters((1..=3).map(|id| (ReplicaId(id), NodeId(id)))),
+            membership,
             entries: (1..=4).map(entry).collect(),
             commit: Index(3),
             ..Restored::default()
         },
-        descriptor: Bytes::from_static(b"a range"),
         after: None,
     }
 }
 
-/// Node 1 goes on with it, and node 2 does not.
-fn plan(group: GroupId) -> Plan {
+/// Returns a plan in which the range continues on node 1, and not on node 2.
+fn plan() -> Plan {
     let survivor = Survivor {
         node: 1,
         replica: 1,
-        last: Place { term: 3, index: 4 },
-        cut: None,
-        behind: 0,
-        commit: 3,
-        may_miss_writes: true,
-        term: TERM,
+        term: TERMS,
         ends: vec![End { node: 2, replica: 2 }],
+        ..Survivor::default()
     };
     Plan {
-        cluster: String::new(),
-        lost: BTreeSet::from([3]),
-        nodes: Vec::new(),
-        gaps: None,
         items: vec![Item {
-            id: group.0,
-            range: None,
-            verdict: Verdict::Recovered,
             survivor: Some(survivor),
-            unborn: Vec::new(),
+            ..Item::new(GROUP.0, None, Verdict::Recovered)
         }],
+        ..Plan::default()
     }
 }
 
-/// The log after a start found this write.
+/// Returns the replica as a start would find it after the batch.
 fn after(mut found: RestoredGroup, batch: &LogBatch) -> RestoredGroup {
-    let write = &batch.writes[0];
+    let write = batch
+        .writes
+        .iter()
+        .find(|write| write.group == found.group)
+        .unwrap();
     let restored = &mut found.restored;
     let first = write.entries.first().unwrap().id.index;
     restored.entries.retain(|entry| entry.id.index < first);
@@ -67,118 +67,142 @@ fn after(mut found: RestoredGroup, batch: &LogBatch) -> RestoredGroup {
     found
 }
 
-fn changed(group: GroupId, node: u64, groups: &[RestoredGroup]) -> Vec<Change> {
-    changes(&plan(group), NodeId(node), groups, &BTreeMap::new()).unwrap()
+fn changed(
+    plan: &Plan,
+    node: u64,
+    groups: &[RestoredGroup],
+    known: &[Tombstone],
+) -> Result<Changes, Failure> {
+    let stored = Stored {
+        node: NodeId(node),
+        groups,
+        tombstones: known.iter().map(|known| (known.group, known.lowest)).collect(),
+        merge_rows: &|_| Ok(MergeRows::new()),
+    };
+    changes(plan, &stored, &[])
 }
 
 #[test]
-fn the_replica_that_goes_on_keeps_its_whole_log_and_is_alone() {
-    let group = GroupId(7);
-    let before = found(group, 1);
-    let todo = changed(group, 1, std::slice::from_ref(&before));
+fn the_survivor_keeps_its_whole_log_and_is_the_only_voter() {
+    let Changes { list, batch } = changed(&plan(), 1, &[found(1)], &[]).unwrap();
     assert_eq!(
-        (todo[0].effect, todo[0].is_done),
+        (list[0].effect, list[0].is_done),
         (Effect::Leads { commits: 1 }, false)
     );
-    let batch = batch(todo);
     let write = &batch.writes[0];
-    assert_eq!(write.entries.first().unwrap().id, EntryId::new(TERM, 5));
-    assert_eq!(write.commit, Index(3), "who is elected commits the rest");
-    let after = after(before, &batch);
-    assert_eq!(
-        in_force(&after.restored),
-        &alone(plan(group).items[0].survivor.as_ref().unwrap())
-    );
-    let again = changed(group, 1, &[after]);
-    assert!(again[0].is_done);
-    assert!(super::batch(again).is_empty());
+    assert_eq!(write.entries.first().unwrap().id, EntryId::new(TERMS, 5));
+    assert_eq!(write.commit, Index(3), "it commits the rest once it is elected");
+    let after = after(found(1), &batch);
+    assert_eq!(in_force(&after.restored), &alone(1, 1));
+    let again = changed(&plan(), 1, &[after], &[]).unwrap();
+    assert!(again.list[0].is_done && again.batch.is_empty());
 }
 
 #[test]
-fn the_meta_group_gives_no_id_twice_after_it_forgot_some() {
-    let batch = batch(changed(GroupId::META, 1, &[found(GroupId::META, 1)]));
-    let Payload::Command(_, command) = &batch.writes[0].entries.first().unwrap().payload else {
-        panic!("{batch:?}")
-    };
-    let node = NodeId(1);
-    let count = GRANT_IDS_MAX;
-    assert_eq!(Command::decode(command), Ok(Command::Grant { node, count }));
-}
-
-#[test]
-fn the_meta_group_is_told_which_nodes_do_not_come_back() {
-    let told = |group| {
-        let mut todo = changed(group, 1, &[found(group, 1)]);
-        take_out(&mut todo, &BTreeSet::from([3]));
-        let entries = batch(todo).writes.remove(0).entries;
-        let Payload::Command(_, command) = &entries.last().unwrap().payload else {
-            return None;
-        };
-        Command::decode(command).ok()
-    };
-    let order = told(GroupId::META);
-    assert!(
-        matches!(
-            order,
-            Some(Command::SetNode {
-                node: NodeId(3),
-                state: NodeState::Leaving,
-                ..
-            })
-        ),
-        "{order:?}"
-    );
-    assert_eq!(told(GroupId(7)), None);
-}
-
-#[test]
-fn a_replica_that_ends_forgets_what_was_not_committed_and_knows_that_it_left() {
-    let group = GroupId(7);
-    let before = found(group, 2);
-    let todo = changed(group, 2, std::slice::from_ref(&before));
-    assert_eq!(todo[0].effect, Effect::Ends { survivor: NodeId(1) });
-    let after = after(before, &batch(todo));
+fn another_replica_drops_its_uncommitted_entries_and_is_removed() {
+    let Changes { list, batch } = changed(&plan(), 2, &[found(2)], &[]).unwrap();
+    let survivor = Some(NodeId(1));
+    assert_eq!(list[0].effect, Effect::Ends { survivor });
+    let after = after(found(2), &batch);
     assert_eq!(
         (last(&after.restored), after.restored.commit),
-        (EntryId::new(TERM, 4), Index(4))
+        (EntryId::new(TERMS, 4), Index(4))
     );
     assert!(!in_force(&after.restored).nodes.contains_key(&ReplicaId(2)));
-    assert!(changed(group, 2, &[after])[0].is_done);
+    assert!(changed(&plan(), 2, &[after], &[]).unwrap().list[0].is_done);
 }
 
 #[test]
-fn a_replica_that_is_not_here_yet_never_comes() {
-    let group = GroupId(7);
-    let mut stateless = found(group, 2);
+fn a_replica_without_state_gets_a_tombstone() {
+    let mut stateless = found(2);
     stateless.descriptor = Bytes::new();
     for groups in [&[][..], &[stateless]] {
-        let batch = batch(changed(group, 2, groups));
-        let lowest = ReplicaId(3);
-        assert_eq!(batch.tombstones, [Tombstone { group, lowest }]);
-        let known = BTreeMap::from([(group, lowest)]);
-        let again = changes(&plan(group), NodeId(2), groups, &known).unwrap();
-        assert!(again[0].is_done);
+        let tombstones = changed(&plan(), 2, groups, &[]).unwrap().batch.tombstones;
+        let (group, lowest) = (GROUP, ReplicaId(3));
+        assert_eq!(tombstones, [Tombstone { group, lowest }]);
+        assert!(changed(&plan(), 2, groups, &tombstones).unwrap().list[0].is_done);
     }
 }
 
 #[test]
-fn a_node_that_lacks_the_replica_that_was_to_go_on_is_refused() {
-    for groups in [&[][..], &[found(GroupId(7), 9)]] {
-        let failure = changes(&plan(GroupId(7)), NodeId(1), groups, &BTreeMap::new()).unwrap_err();
-        assert_eq!(failure.code, Code::Conflict);
+fn a_node_that_lacks_the_survivor_is_refused() {
+    for groups in [&[][..], &[found(9)]] {
+        assert_eq!(changed(&plan(), 1, groups, &[]).unwrap_err().code, Code::Conflict);
     }
 }
 
 #[test]
-fn a_log_that_is_cut_goes_on_there_and_makes_up_for_generations() {
-    let (group, none) = (GroupId(7), BTreeMap::new());
-    let mut plan = plan(group);
+fn a_cut_log_continues_at_the_cut_and_makes_up_for_generations() {
+    let mut plan = plan();
     let survivor = plan.items[0].survivor.as_mut().unwrap();
     (survivor.cut, survivor.behind) = (Some(4), 30);
-    let todo = changes(&plan, NodeId(1), &[found(group, 1)], &none).unwrap();
-    assert_eq!(todo[0].effect, Effect::Leads { commits: 0 });
-    let after = after(found(group, 1), &batch(todo));
-    assert_eq!(after.restored.entries[3].id, EntryId::new(TERM, 4));
+    let Changes { list, batch } = changed(&plan, 1, &[found(1)], &[]).unwrap();
+    assert_eq!(list[0].effect, Effect::Leads { commits: 0 });
+    let after = after(found(1), &batch);
+    assert_eq!(after.restored.entries[3].id, EntryId::new(TERMS, 4));
     assert_eq!(last(&after.restored).index, Index(3 + 30 + GENERATIONS));
-    assert!(changes(&plan, NodeId(1), &[after], &none).unwrap()[0].is_done);
+    assert!(changed(&plan, 1, &[after], &[]).unwrap().list[0].is_done);
+}
+
+#[test]
+fn a_removed_replica_first_splits_off_more_ranges_than_one_entry_holds() {
+    let (mut plan, count) = (plan(), PARTS_MAX as u64);
+    plan.items.extend((0..count).map(|number| {
+        let (id, source) = (1000 + 4 * number, Some(GROUP.0));
+        let range = range(&format!("{number:03}a"), Some(&format!("{number:03}b")), 20);
+        let (node, replica, term) = (2, id + 1, TERMS);
+        Item {
+            host: Some(Host {
+                node,
+                replica,
+                term,
+                source,
+            }),
+            ..Item::new(id, Some(range), Verdict::Created)
+        }
+    }));
+    let batch = changed(&plan, 2, &[found(2)], &[]).unwrap().batch;
+    assert_eq!(
+        (batch.births.len(), batch.tombstones.len()),
+        (PARTS_MAX, PARTS_MAX)
+    );
+    for (birth, item) in batch.births.iter().zip(&plan.items[1..]) {
+        let born = Range::of(&RangeDescriptor::decode(&birth.descriptor).unwrap());
+        let write = batch
+            .writes
+            .iter()
+            .find(|write| write.group == birth.group)
+            .unwrap();
+        assert_eq!(born.span, item.range.as_ref().unwrap().span);
+        assert_eq!(born.generation + write.entries.len() as u64, 20);
+    }
+    let after = after(found(2), &batch);
+    assert_eq!(in_force(&after.restored), &alone(1, 1));
+    assert_eq!(after.restored.commit, last(&after.restored).index);
+}
+
+#[test]
+fn a_deleted_range_stays_until_the_start_if_a_child_needs_its_replay() {
+    let mut plan = plan();
+    (plan.items[0].survivor, plan.items[0].is_deleted) = (None, true);
+    let child = RestoredGroup {
+        group: GroupId(9),
+        after: Some(GROUP),
+        ..found(2)
+    };
+    assert_eq!(
+        changed(&plan, 2, &[found(2)], &[])
+            .unwrap()
+            .batch
+            .tombstones
+            .len(),
+        1
+    );
+    let batch = changed(&plan, 2, &[found(2), child], &[]).unwrap().batch;
+    assert!(batch.tombstones.is_empty());
+    assert!(
+        !in_force(&after(found(2), &batch).restored)
+            .nodes
+            .contains_key(&ReplicaId(2))
+    );
 }

@@ -1,0 +1,108 @@
+//! The part of `flotilla debug recover` that needs a running meta group.
+//!
+//! `apply` cannot write to the log of a meta group that has kept its majority. It leaves the work in `cluster.json` instead, and every
+//! recovered node does it after its start. All steps may be repeated, and they use only commands that older versions know.
+
+use crate::cluster::cluster_file::ClusterFile;
+use crate::meta::limits::GRANT_IDS_MAX;
+use crate::meta::{Command, Ending, Failed, Fleet, MetaClient, NodeState, OperationState};
+use multiraft::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The label that marks a leaving node as declared lost. Nodes that join later, and the command line, learn it from this label.
+pub(crate) const LOST_LABEL: &str = "declared-lost-by";
+const LOST_LABEL_VALUE: &str = "debug-recover";
+
+/// The work that a recovery leaves to the running node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unfinished {
+    /// The recovery has used ids below this one, so the meta group must not grant them.
+    pub(crate) next_id: u64,
+    /// Ranges that no longer exist. They have no leader that could end their operations.
+    pub(crate) removed: BTreeSet<u64>,
+}
+
+/// Returns `true` if the meta group's record of a node says that a recovery declared it lost.
+pub(crate) fn is_declared_lost(state: NodeState, labels: &BTreeMap<String, String>) -> bool {
+    is_out(state) && labels.contains_key(LOST_LABEL)
+}
+
+fn is_out(state: NodeState) -> bool {
+    matches!(state, NodeState::Leaving | NodeState::Left)
+}
+
+/// Returns the message for a lost node that has been started again.
+pub(crate) fn refusal(node: NodeId) -> String {
+    format!(
+        "node {} was declared lost by `flotilla debug recover`, and the cluster has continued without it. Wipe its disk. To use the \
+         machine again, add it as a new node with an unused id",
+        node.0
+    )
+}
+
+/// Returns the command that takes a lost node out of the cluster.
+pub(crate) fn take_out(node: NodeId) -> Command {
+    Command::SetNode {
+        node,
+        state: NodeState::Leaving,
+        reason: "`flotilla debug recover` declared the node lost".to_owned(),
+    }
+}
+
+/// Reserves the ids that a recovery has used, and ends the operations of the ranges that it has removed.
+pub(crate) async fn finish(client: &MetaClient, notes: &ClusterFile, node: NodeId) -> Result<(), Failed> {
+    let Some(work) = notes.recovery() else {
+        return Ok(());
+    };
+    let mut next_id = client.overview(0).await?.summary.next_id;
+    while next_id < work.next_id {
+        next_id = client.grant(node, GRANT_IDS_MAX).await?.end;
+    }
+    for operation in client.operations().await? {
+        let is_running = operation.state == OperationState::Running;
+        if is_running && work.removed.contains(&operation.planned.group.0) {
+            let why = "`flotilla debug recover` removed the range".to_owned();
+            unless_refused(client.end(operation.id, Ending::Failed, why).await)?;
+        }
+    }
+    notes.end_recovery();
+    tracing::info!(node = node.0, "the meta group has recorded the recovery");
+    Ok(())
+}
+
+/// Returns the commands that the meta group still needs in order to know which nodes were declared lost.
+pub(crate) fn undeclared(notes: &ClusterFile, fleet: &Fleet) -> Vec<Command> {
+    let records = fleet.news.iter().flat_map(|news| &news.nodes);
+    let mut commands = Vec::new();
+    for record in records.filter(|record| record.state != NodeState::Left) {
+        let node = record.member.node;
+        if !notes.is_lost(node) {
+            continue;
+        }
+        if !record.member.labels.contains_key(LOST_LABEL) {
+            let labels = BTreeMap::from([(LOST_LABEL.to_owned(), Some(LOST_LABEL_VALUE.to_owned()))]);
+            commands.push(Command::Label { node, labels });
+        }
+        if !is_out(record.state) {
+            commands.push(take_out(node));
+        }
+    }
+    commands
+}
+
+/// Sends the commands of [`undeclared`].
+pub(crate) async fn declare(client: &MetaClient, commands: &[Command]) -> Result<(), Failed> {
+    for command in commands {
+        unless_refused(client.order(command).await.map(drop))?;
+    }
+    Ok(())
+}
+
+/// Ignores a refusal, which means that another node was first or that the cluster's version lacks the command.
+fn unless_refused(outcome: Result<(), Failed>) -> Result<(), Failed> {
+    match outcome {
+        Err(Failed::Refused(_) | Failed::Outdated) => Ok(()),
+        other => other,
+    }
+}
