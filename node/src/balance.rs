@@ -11,6 +11,7 @@ mod even;
 pub mod explain;
 mod forecast;
 pub mod gather;
+mod lost;
 mod merge;
 pub mod orders;
 pub mod picture;

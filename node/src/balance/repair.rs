@@ -320,11 +320,13 @@ fn lost(board: &Board<'_>, at: usize, live: usize) -> String {
         true => "may be no majority: then it takes no writes, and its replicas cannot be changed",
         false => "is no majority: it takes no writes, and its replicas cannot be changed",
     };
-    format!(
-        "the range has {live} of {} available, which {sure}. Start {} again; if that cannot be, `flotilla debug recover` goes on with what there is",
-        words::count(homes.len(), "replica"),
-        words::nodes(down.map(|home| board.nodes[*home].id))
-    )
+    let sites = homes.iter().map(|home| &board.nodes[*home]);
+    let advice = super::lost::advice(sites.map(|site| (site.id, site.node))).unwrap_or_else(|| {
+        let down = words::nodes(down.map(|home| board.nodes[*home].id));
+        format!("Start {down} again; if that is not possible, use `flotilla debug recover`")
+    });
+    let replicas = words::count(homes.len(), "replica");
+    format!("the range has {live} of {replicas} available, which {sure}. {advice}")
 }
 
 /// There are too many, but one of the others may be lost.
@@ -357,6 +359,7 @@ fn nowhere(board: &Board<'_>, from: usize, flaw: Flaw) -> String {
         named => format!(" ({})", named.join("; ")),
     };
     let advice = match flaw {
+        _ if site.node.is_declared_lost() => "add a node".to_owned(),
         Flaw::Dead => match board
             .nodes
             .iter()

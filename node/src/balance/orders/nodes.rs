@@ -5,7 +5,7 @@ use super::{
     is_up, known, named, obstacle, spoken,
 };
 use crate::balance::picture::{Picture, Range};
-use crate::balance::{forecast, redundancy};
+use crate::balance::{forecast, lost, redundancy};
 use crate::exit::{Code, Failure};
 use crate::meta::condition::before_and_after;
 use crate::meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
@@ -25,6 +25,10 @@ pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, 
     }
     let state = known(picture, id)?.state;
     match wish {
+        Wish::Drain | Wish::Undrain | Wish::Stay if picture.nodes[&id].is_declared_lost() => {
+            Err(conflict(format!("node {id} was declared lost by `flotilla debug recover`"))
+                .hint("wipe its disk, and add the machine as a new node with an unused id"))
+        }
         Wish::Drain => drain(picture, id, state),
         Wish::Undrain => undrain(id, state),
         Wish::Stay => Ok(stay(picture, id, state)),
@@ -228,7 +232,7 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failur
             "start those nodes again, let them catch up, repair their links, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
         }
     };
-    Err(conflict(why + &aside(&absent)).hint(hint))
+    Err(conflict(why + &aside(&absent)).hint(lost::advice_or(picture, &ranges, hint)))
 }
 
 /// Returns the ranges in the map that have no majority without this node and those that are draining already.

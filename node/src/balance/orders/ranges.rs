@@ -4,6 +4,7 @@ use super::{
     BY_HAND, Change, Decision, answers, aside, check_view, conflict, is_majority, is_up, known, named,
     obstacle, wanted,
 };
+use crate::balance::lost;
 use crate::balance::picture::{Node, Picture, Range};
 use crate::exit::{Code, Failure};
 use crate::merge::MERGED_BYTES_MAX;
@@ -191,7 +192,7 @@ impl At<'_> {
                 Code::NotHealthy,
                 format!("range {id} has no majority, and cannot change{}", aside(&down)),
             )
-            .hint("start those nodes again")),
+            .hint(lost::advice_or(self.picture, &[id], "start those nodes again"))),
         }
     }
 
