@@ -1,4 +1,4 @@
-//! `flotilla debug`: looks into files of nodes that are stopped. Only `recover apply` write to them.
+//! `flotilla debug`: looks into files of nodes that are stopped. Only `recover apply` and `isolate` write to them.
 
 use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
 use crate::cluster::admission::RULES;
@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use store_redb::{Cell, Cells, Files, Offline, OpenError, Section};
 
+mod isolate;
 mod recover;
 
 #[derive(Debug, Subcommand)]
@@ -21,6 +22,8 @@ pub(super) enum DebugCommand {
     /// Restore service after ranges have permanently lost most or all of their replicas.
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
+    /// Prepare a copy of a data directory to run beside the original cluster, for example to test a backup.
+    Isolate(isolate::IsolateArguments),
 }
 
 #[derive(Debug, Subcommand)]
@@ -109,6 +112,7 @@ pub(super) fn run(command: &DebugCommand, output: Format) -> Result<(), Failure>
     match command {
         DebugCommand::Store(command) => look(command, output),
         DebugCommand::Recover(command) => recover::run(command, output),
+        DebugCommand::Isolate(arguments) => isolate::run(arguments, output),
     }
 }
 

@@ -50,6 +50,7 @@ impl Bootstrap {
             },
         };
         Ok(Bootstrap {
+            origin: cluster_file.origin(bootstrap.origin),
             meta: cluster_file.meta(),
             ..bootstrap
         })

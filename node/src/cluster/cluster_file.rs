@@ -79,6 +79,9 @@ pub(crate) struct Notes {
     /// The part of a recovery that the meta group has not confirmed yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovery: Option<Unfinished>,
+    /// Set by `flotilla debug isolate` in a copy of a data directory: the only nodes to connect to, and their addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    isolated: Option<BTreeMap<u64, String>>,
 }
 
 /// A node that said hello, or that the meta group knows.
@@ -241,6 +244,7 @@ impl ClusterFile {
                 pledge_ms: 0,
                 left: BTreeSet::new(),
                 recovery: None,
+                isolated: None,
             },
             Err(error) => {
                 let message = format!("cannot read {}: {error}", path.display());
@@ -455,6 +459,9 @@ impl ClusterFile {
 
     /// All nodes that were ever heard of, and where.
     pub(crate) fn nodes(&self) -> BTreeMap<NodeId, String> {
+        if let Some(copies) = self.isolated() {
+            return copies;
+        }
         let begun = self.founding().map(|(founding, _)| founding.nodes);
         begun.into_iter().flatten().chain(self.addresses()).collect()
     }
@@ -530,6 +537,27 @@ impl ClusterFile {
         if let Err(error) = self.change(|notes| notes.recovery = None) {
             tracing::warn!(%error, path = %self.path.display(), "cannot record that the recovery is complete");
         }
+    }
+
+    /// Marks this data directory as a copy that connects only to these nodes.
+    pub(crate) fn isolate(&self, copies: &[(NodeId, String)]) -> Result<(), Failure> {
+        let copies = copies.iter().map(|(node, address)| (node.0, address.clone()));
+        let written = self.change(|notes| notes.isolated = Some(copies.collect()));
+        written.map_err(|error| self.unwritten(&error))
+    }
+
+    /// Returns the only nodes to connect to if this data directory is an isolated copy.
+    pub(crate) fn isolated(&self) -> Option<BTreeMap<NodeId, String>> {
+        let copies = self.lock().isolated.clone()?.into_iter();
+        Some(copies.map(|(node, address)| (NodeId(node), address)).collect())
+    }
+
+    /// Returns the origin to use in hellos. Isolated copies use their own, so that they and the original nodes refuse each other.
+    pub(crate) fn origin(&self, of_cluster: u32) -> u32 {
+        let copies = self.lock().isolated.as_ref().map(serde_json::to_vec);
+        copies.map_or(of_cluster, |text| {
+            of_cluster ^ crc32fast::hash(&text.expect("plain data always has a text"))
+        })
     }
 
     /// What the meta group tells of the nodes and of itself.

@@ -335,6 +335,7 @@ impl MetaSync {
         let Member { node, addresses, .. } = &record.member;
         if let Some(transport) = self.transport.upgrade()
             && !self.fixed.contains(node)
+            && self.cluster_file.isolated().is_none()
             && record.state != NodeState::Left
         {
             transport.set_peer(*node, addresses.quic.clone());

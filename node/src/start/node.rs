@@ -943,6 +943,9 @@ fn worker_parts(
 
 /// Where the other nodes are: as the options say, else as the meta group told last, else as they were when it began.
 fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, String> {
+    if let Some(copies) = cluster_file.isolated() {
+        return copies;
+    }
     let told = cluster_file.nodes().into_iter();
     told.chain(options.initial_cluster.iter().cloned()).collect()
 }

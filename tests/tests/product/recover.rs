@@ -6,6 +6,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+mod isolate;
 mod losses;
 
 const KEYS: usize = 400;
