@@ -13,6 +13,7 @@ mod disks;
 mod failing_disk;
 mod files;
 mod formation;
+mod forwarding;
 mod full_disk;
 mod health;
 mod incidents;
