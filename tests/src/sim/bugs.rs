@@ -89,6 +89,8 @@ pub enum Bug {
     UnbornChildIsKept,
     /// A node forgets to report some changes of its ranges to the meta group.
     ReportsAreForgotten,
+    /// A node that starts uses its wall clock without comparing it with those of the others.
+    ClockIsTrustedAtStart,
     /// The meta group gives the same ids again.
     MetaForgetsGrants,
     /// The meta group applies orders without checking their conditions.
@@ -133,7 +135,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 61] = [
+    pub const ALL: [Bug; 62] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -175,6 +177,7 @@ impl Bug {
         Bug::RemovedReplicaAsksOnlyMembers,
         Bug::UnbornChildIsKept,
         Bug::ReportsAreForgotten,
+        Bug::ClockIsTrustedAtStart,
         Bug::MetaForgetsGrants,
         Bug::MetaIgnoresConditions,
         Bug::LeaderDropsOperations,
@@ -212,6 +215,7 @@ impl Bug {
             | Bug::DiskReportsInstallsEarly => Some(DiskKind::Model),
             Bug::FileForgetsVotes
             | Bug::FileLosesRows
+            | Bug::ClockIsTrustedAtStart
             | Bug::SplitReusesIds
             | Bug::SplitMovesBorder
             | Bug::SplitLosesKey

@@ -23,6 +23,8 @@ pub(super) struct Hazards {
     pub(super) orders: Option<Every>,
     /// A wall clock is set, to the right time or wrong by up to an hour.
     pub(super) steps: Option<Every>,
+    /// All nodes restart at once, and a minority has a wrong wall clock (`wrong_clocks.rs`).
+    pub(super) wrong_clocks: bool,
     /// A monotonic clock stands still. Never where something rests on the rate of clocks: leases, and reads that may be old.
     pub(super) halts: Option<Every>,
     /// Disks go back in time: every other time a copy is made, every other time it is used.
@@ -57,6 +59,7 @@ impl Hazards {
             halts: Every::draw(&mut rng, 400, (150, 600), (1, 8)),
             old_disks: Every::draw(&mut rng, 300, (150, 500), (1, 8)),
             forgets: rng.chance(70),
+            wrong_clocks: rng.fork("wrong clocks").chance(500),
             revised: None,
         }
     }
@@ -66,6 +69,10 @@ impl Hazards {
         self.forgets &= bug.is_none();
         if bug.is_some_and(|bug| bug != Bug::TimeoutResendsEntries) {
             self.slow_link = None; // it only slows the search down
+        }
+        self.wrong_clocks &= bug.is_none();
+        if bug == Some(Bug::ClockIsTrustedAtStart) {
+            (self.wrong_clocks, self.steps) = (true, None);
         }
         if bug == Some(Bug::GateTakesOldDisks) {
             let (gap, length) = (150 * MS, 100 * MS);

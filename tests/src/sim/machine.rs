@@ -233,6 +233,11 @@ pub(super) enum Step {
 pub(super) trait Played: StateMachine + Send {
     /// Since the last look.
     fn take_news(&mut self) -> Vec<Step>;
+
+    /// Returns the node's clock and those of its groups, if this is the product's state machine.
+    fn expiries(&self) -> Option<Arc<flotilla::apply::Expiries>> {
+        None
+    }
 }
 
 /// What the worker owns; the simulation holds the other end.

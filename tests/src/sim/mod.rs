@@ -53,6 +53,7 @@ mod transcript;
 mod trouble;
 mod verdicts;
 mod world;
+mod wrong_clocks;
 
 pub use bugs::Bug;
 pub use check::Violation;

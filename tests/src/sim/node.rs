@@ -218,7 +218,9 @@ impl Node {
         };
         let births = self.births(options, number).into_iter().filter(is_new);
         sender.push_all(births.map(|birth| Event::Control(Control::Create(Box::new(birth)))));
-        let machine = Machine::new(part.machine);
+        let mut machine = Machine::new(part.machine);
+        // A host's monotonic clock starts at 0 in each process, and this one does not. Groups are opened before the first turn.
+        multiraft::StateMachine::tell_time(&mut machine, self.clock.read(now));
         let seed = self.id.0 ^ (self.life << 8) ^ ((number as u64) << 32);
         let mut worker = Worker::new(
             Log::new(

@@ -7,7 +7,7 @@ use super::keys;
 use super::machine::{Applied, Command, Heard, List, Merging, Played, Query, Seen, State, Step};
 use super::rng::fold;
 use bytes::Bytes;
-use flotilla::apply::{Machine, Watch};
+use flotilla::apply::{Expiries, Machine, Watch};
 use flotilla::descriptor::RangeDescriptor;
 use flotilla::kv::{self, Slice, Span};
 use flotilla::merge::{self, Merge};
@@ -44,6 +44,7 @@ const KEYS_MAX: u8 = 40;
 pub(super) struct Product {
     machine: Machine,
     rows: WorkerState,
+    expiries: Arc<Expiries>,
     view: View,
     /// As last looked at, with their bytes.
     ranges: BTreeMap<GroupId, (Bytes, Arc<RangeDescriptor>)>,
@@ -73,6 +74,7 @@ impl Product {
             loads: Arc::default(),
         };
         Product {
+            expiries: Arc::clone(&watch.expiries),
             machine: Machine::new(node, store.state(worker), found, watch),
             rows: store.state(worker),
             view: view.clone(),
@@ -232,6 +234,10 @@ impl Product {
 }
 
 impl Played for Product {
+    fn expiries(&self) -> Option<Arc<Expiries>> {
+        Some(Arc::clone(&self.expiries))
+    }
+
     fn take_news(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.news)
     }

@@ -60,6 +60,7 @@ pub struct Totals {
     pub orders: u64,
     pub disks_turned_back: u64,
     pub steps: u64,
+    pub wrong_clocks: u64,
     pub halts: u64,
     pub revisions: u64,
     pub left_out: u64,
@@ -119,6 +120,7 @@ macro_rules! fields {
             orders,
             disks_turned_back,
             steps,
+            wrong_clocks,
             halts,
             revisions,
             left_out

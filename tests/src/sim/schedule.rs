@@ -47,6 +47,8 @@ pub(super) enum Happening {
     Restart { node: NodeId },
     /// A node that runs on an old disk gets its own again.
     PutBack { node: NodeId },
+    /// All nodes restart with wrong clocks, or compare their clocks afterwards.
+    Clocks,
     /// All links pass again.
     Reconnect,
     /// One direction of one link stops passing frames, or passes them again.

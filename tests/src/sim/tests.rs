@@ -227,6 +227,7 @@ finds! {
     a_removed_replica_that_asks_only_its_members_remains: RemovedReplicaAsksOnlyMembers, "keeps a removed replica", 30;
     a_childs_state_without_a_replica_is_seen: UnbornChildIsKept, "has a state and no replica", 60;
     a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
+    a_clock_that_is_trusted_at_a_start_moves_a_range: ClockIsTrustedAtStart, "an unconfirmed clock", 20;
     an_id_that_is_granted_twice_is_seen: MetaForgetsGrants, "ids are used once", 40;
     orders_without_their_conditions_do_harm_together: MetaIgnoresConditions, "simultaneous orders", 40;
     an_operation_that_its_leader_drops_never_ends: LeaderDropsOperations, "every operation ends", 10;

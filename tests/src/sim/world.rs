@@ -25,6 +25,7 @@ use super::schedule::{Happening, Place, Schedule};
 use super::streams::Streams;
 use super::transcript::{Transcript, describe};
 use super::trouble::{Core, Phase, at};
+use super::wrong_clocks::WrongClocks;
 use multiraft::wire::{Contents, GroupMessage};
 use multiraft::{Event, GroupId, Index, NodeId, Outgoing, RestoredGroup, RoleKind, Status, Term, Turn};
 use std::collections::BTreeMap;
@@ -60,6 +61,7 @@ pub(super) struct World {
     pub(super) calls: Calls,
     /// Disks that went back in time.
     pub(super) past: Past,
+    pub(super) wrong_clocks: WrongClocks,
     /// Nodes that are gone, and what is under way, where the cluster places its replicas itself.
     pub(super) placing: Placing,
     /// Who is left out while the rest must serve.
@@ -113,6 +115,7 @@ impl World {
             streams: Streams::default(),
             calls: Calls::default(),
             past: Past::default(),
+            wrong_clocks: WrongClocks::new(rng.fork("wrong clocks")),
             placing: Placing::default(),
             core: Core::default(),
             spoken: 0,
@@ -135,6 +138,7 @@ impl World {
         }
         self.begin_calls();
         self.plan_faults();
+        self.plan_wrong_clocks();
     }
 
     /// Every client calls, soon.
@@ -173,6 +177,7 @@ impl World {
             }
             Happening::Restart { node } => self.restart(node),
             Happening::PutBack { node } => self.put_back(node),
+            Happening::Clocks => self.attend_clocks(),
             Happening::Reconnect => self.reconnect(),
             Happening::Swizzle { from, to, is_cut } => self.swizzle(from, to, is_cut),
             Happening::Carry { number } => self.carry(number),
@@ -198,6 +203,7 @@ impl World {
         self.totals.revisions += u64::from(is_other);
         self.past.acting = Some(node);
         let (restored, missing) = self.node(node).start(now, &options, bug);
+        self.doubt_clock(node);
         self.visit_later(node);
         self.look_later(node);
         self.greet(node);

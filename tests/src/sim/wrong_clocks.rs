@@ -1,0 +1,196 @@
+//! Restarts all nodes at once, a minority of them with a wrong wall clock, and checks that no group's clock gets ahead of
+//! true time. The nodes confirm their time with the product's code. Their requests are not held meanwhile, which is the
+//! harder case for the state machine. Leaders also repair clocks at random, beside splits, merges and snapshots.
+
+use super::bugs::Bug;
+use super::clock::{MS, NodeClock};
+use super::options::DiskKind;
+use super::rng::Rng;
+use super::schedule::Happening;
+use super::trouble::at;
+use super::world::World;
+use flotilla::kv::clock_repair::{Repair, time_of};
+use flotilla::pace::confirmation::{Confirmation, Evidence};
+use flotilla::pace::shown_ahead;
+use multiraft::{AnswerSink, Event, NodeId, Outcome, StateMachine, Ticket};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const NOT_AHEAD: &str = "no range's time advances on an unconfirmed clock";
+
+/// The errors of the wrong clocks, in milliseconds.
+const ERRORS_MS: [i64; 4] = [30_000, 240_000, 365 * 86_400_000, -3_600_000];
+/// How far a group's clock may be ahead at the start of a run, because right clocks differ by up to 3 s.
+const TOLERANCE_MS: u64 = 5000;
+
+/// The state of this fault in one run.
+#[derive(Debug)]
+pub(super) struct WrongClocks {
+    rng: Rng,
+    has_restarted: bool,
+    /// The processes that have started since the full restart, by node.
+    processes: BTreeMap<NodeId, Process>,
+}
+
+#[derive(Debug)]
+struct Process {
+    /// The nodes whose clocks it has heard.
+    heard: BTreeSet<NodeId>,
+    /// One for each worker, because each simulated state machine has a clock of its own.
+    confirmations: Vec<Confirmation>,
+}
+
+/// Drops the answer to a repair.
+struct Ignored;
+
+impl AnswerSink for Ignored {
+    fn answer(&self, _number: u64, _outcome: Outcome) {}
+}
+
+impl WrongClocks {
+    pub(super) fn new(rng: Rng) -> WrongClocks {
+        WrongClocks {
+            rng,
+            has_restarted: false,
+            processes: BTreeMap::new(),
+        }
+    }
+}
+
+impl World {
+    /// Schedules the full restart, if the run has one. Other steps of wall clocks could make a majority wrong.
+    pub(super) fn plan_wrong_clocks(&mut self) {
+        let (hazards, disk) = (&self.options.hazards, self.options.disk.kind);
+        if hazards.wrong_clocks
+            && hazards.steps.is_none()
+            && disk == DiskKind::NodeFile
+            && self.options.nodes > 2
+        {
+            let at = self.wrong_clocks.rng.below(self.options.safety);
+            self.schedule.push(at, Happening::Clocks);
+        }
+    }
+
+    /// Restarts all nodes the first time. After that, compares and checks the clocks every few milliseconds.
+    pub(super) fn attend_clocks(&mut self) {
+        if !std::mem::replace(&mut self.wrong_clocks.has_restarted, true) {
+            self.restart_with_wrong_clocks();
+        }
+        for node in self.running() {
+            self.compare_clocks(node);
+            self.check_clocks(node);
+        }
+        if self.is_faulty() && self.wrong_clocks.rng.chance(200) {
+            self.repair_clock();
+        }
+        let pause = self.wrong_clocks.rng.around(30 * MS);
+        self.schedule.push(self.now + pause, Happening::Clocks);
+    }
+
+    fn running(&self) -> Vec<NodeId> {
+        let running = self.nodes.iter().filter(|node| node.is_up());
+        running.map(|node| node.id).collect()
+    }
+
+    fn restart_with_wrong_clocks(&mut self) {
+        self.running().into_iter().for_each(|node| self.crash_one(node));
+        let error = self.wrong_clocks.rng.pick(&ERRORS_MS);
+        for _ in 0..(self.nodes.len() - 1) / 2 {
+            let node = NodeId(self.wrong_clocks.rng.between(1, self.options.nodes));
+            self.node(node).clock.set_wall(error);
+            self.transcript
+                .note(self.now, "wrong clock", &[node.0, error.cast_unsigned()], || {
+                    format!("{node} boots with a wall clock that is {error} ms ahead")
+                });
+        }
+        self.totals.wrong_clocks += 1;
+    }
+
+    /// Makes the clock of a process that has just started doubtful, as `Expiries::begin` does.
+    pub(super) fn doubt_clock(&mut self, node: NodeId) {
+        if !self.wrong_clocks.has_restarted || self.bug == Some(Bug::ClockIsTrustedAtStart) {
+            return;
+        }
+        let process = &mut self.nodes[at(node)];
+        let (now, shown) = (process.clock.read(self.now), process.clock.stamp(self.now));
+        let mut confirmations = Vec::new();
+        for expiries in process
+            .seats
+            .iter()
+            .filter_map(|seat| seat.machine.lock().expiries())
+        {
+            expiries.wall.doubt();
+            expiries.wall.ahead(now, shown);
+            confirmations.push(Confirmation::default());
+        }
+        let heard = BTreeSet::from([node]);
+        self.wrong_clocks
+            .processes
+            .insert(node, Process { heard, confirmations });
+    }
+
+    /// Lets the node hear some of the clocks that it can reach, and compare those that it has heard.
+    fn compare_clocks(&mut self, node: NodeId) {
+        let mut linked = self.running();
+        linked.retain(|other| !self.network.is_cut(node, *other) && !self.network.is_cut(*other, node));
+        let WrongClocks { rng, processes, .. } = &mut self.wrong_clocks;
+        let Some(process) = processes.get_mut(&node) else {
+            return;
+        };
+        process.heard.extend(linked.iter().filter(|_| rng.chance(300)));
+        let now = self.nodes[at(node)].clock.read(self.now);
+        let offset = |other: &NodeId| shown_ahead(now, self.nodes[at(*other)].clock.stamp(self.now));
+        for (seat, confirmation) in self.nodes[at(node)].seats.iter().zip(&mut process.confirmations) {
+            let expiries = seat.machine.lock().expiries().expect("it has a confirmation");
+            let evidence = Evidence {
+                clocks: process.heard.iter().map(offset).collect(),
+                nodes: self.nodes.len(),
+                could_serve: process.heard.len() > self.nodes.len() / 2,
+                passed: expiries.median_clock(now),
+            };
+            confirmation.compare(&expiries.wall, now, &evidence);
+        }
+    }
+
+    fn check_clocks(&mut self, node: NodeId) {
+        let right = NodeClock::new(0, 0, 0).stamp(self.now).0;
+        // A monotonic clock may run fast by a tenth, and a time approaches a wrong wall clock by a hundredth.
+        let latest = right + TOLERANCE_MS + self.now / MS / 8;
+        for group in self.members.groups() {
+            let process = &self.nodes[at(node)];
+            let clock = time_of(process.seats[process.home(group)].machine.clock(group)).0;
+            if clock > latest {
+                let text = format!("{node} {group}: the clock is {} ms ahead", clock - right);
+                self.checkers.fail(NOT_AHEAD, text);
+            }
+        }
+    }
+
+    /// Lets the leader of some group set the group's clock back by a minute.
+    fn repair_clock(&mut self) {
+        let group = self.wrong_clocks.rng.pick(&self.members.groups());
+        let Some(node) = self.leader(group).filter(|node| self.nodes[at(*node)].is_up()) else {
+            return;
+        };
+        let worker = self.node(node).home(group);
+        let seat = &self.nodes[at(node)].seats[worker];
+        let shift_ms = -60_000;
+        let time = time_of(seat.machine.clock(group))
+            .0
+            .saturating_add_signed(shift_ms);
+        let ticket = Ticket {
+            sink: Arc::new(Ignored),
+            number: 0,
+        };
+        let payload = Repair { shift_ms, time }.encode();
+        seat.sender.push(Event::Propose {
+            group,
+            payload,
+            ticket,
+        });
+        self.transcript.note(self.now, "repair", &[node.0, group.0], || {
+            format!("{node} {group} repairs its clock")
+        });
+        self.wake(node, worker);
+    }
+}
