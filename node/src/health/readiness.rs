@@ -3,7 +3,7 @@
 //! A node is not ready if clients are better off with another node. A range that is down for everybody is no reason, because every node
 //! would then leave the load balancer and the remaining ranges would become unavailable too.
 
-use super::facts::{Impairment, ReplicaState};
+use super::facts::{Impairment, META, ReplicaState};
 use super::range::{RangeHealth, Service};
 use super::verdict::Verdict;
 use crate::balance::orders::named;
@@ -78,7 +78,9 @@ impl Readiness {
 }
 
 fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
-    if !verdict.has_ranges() {
+    // The verdict also has the ranges that other nodes report, but only the node's own route table routes requests.
+    let mut routed = verdict.facts.ranges.iter().flat_map(|homes| &homes.ids);
+    if routed.all(|id| *id == META) {
         return Err("no range is known yet".to_owned());
     }
     let count = |wanted: &dyn Fn(&RangeHealth) -> bool| {

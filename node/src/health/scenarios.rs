@@ -370,6 +370,14 @@ fn ranges_that_are_down_for_everybody_leave_the_other_nodes_ready() {
 }
 
 #[test]
+fn a_node_without_a_route_table_is_not_ready() {
+    let mut facts = Cluster::new(4, &[&[1, 2, 3]]).asking(4).facts();
+    assert!(Readiness::of(&judge(facts.clone()), Stage::Starting).is_ready());
+    facts.ranges = RangeHomes::group([(1, [1, 2, 3].into())]);
+    assert!(!Readiness::of(&judge(facts), Stage::Starting).is_ready());
+}
+
+#[test]
 fn thousands_of_ranges_share_a_few_entries() {
     let homes: [&[u64]; 3] = [&[1, 2, 3], &[2, 3, 4], &[3, 4, 5]];
     let facts = Cluster::new(5, &homes.repeat(2000)).facts();
