@@ -36,8 +36,16 @@ impl Overview {
     /// that the previous verdict did not have is therefore only believed if it persists for about a second.
     pub(super) async fn survey(self: &Arc<Self>, max_age: Duration, confirm: bool) -> Arc<Verdict> {
         let (begun, previous) = (Instant::now(), self.monitor.verdict());
-        let listed: BTreeSet<u64> = self.listed_ranges().into_keys().collect();
-        let mut verdict = judged(self.collect(max_age, &listed).await).await;
+        let list = || -> BTreeSet<u64> { self.listed_ranges().into_keys().collect() };
+        let collect =
+            |listed: BTreeSet<u64>| async move { judged(self.collect(max_age, &listed).await).await };
+        let (mut verdict, listed) = match max_age.is_zero() {
+            true => judge_all_listed(list, collect).await,
+            false => {
+                let listed = list();
+                (collect(listed.clone()).await, listed)
+            }
+        };
         while confirm
             && !verdict.is_healthy()
             && verdict.problems != previous.problems
@@ -247,6 +255,21 @@ impl Overview {
     }
 }
 
+/// Surveys the ranges that `list` returns, and returns the verdict and those ranges. A fresh survey also reads the map. If that adds a range
+/// for which no leader has reported, as on a node that has just started, the survey is repeated once with the longer list.
+async fn judge_all_listed<F: Future<Output = Verdict>>(
+    list: impl Fn() -> BTreeSet<u64>,
+    survey: impl Fn(BTreeSet<u64>) -> F,
+) -> (Verdict, BTreeSet<u64>) {
+    let before = list();
+    let verdict = survey(before.clone()).await;
+    let after = list();
+    match after.iter().all(|id| verdict.range(*id).is_some()) {
+        true => (verdict, before),
+        false => (survey(after.clone()).await, after),
+    }
+}
+
 /// Judges on another thread than the gateways', because thousands of ranges take milliseconds.
 async fn judged(facts: Facts) -> Verdict {
     // The task is only cancelled when the node stops. The default verdict allows nothing.
@@ -284,5 +307,25 @@ fn keep_leaders(facts: &mut Facts, previous: &Verdict) {
             });
             report.led.extend(kept.filter(|kept| !kept.ranges.is_empty()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::scenarios::Cluster;
+    use std::cell::RefCell;
+
+    #[tokio::test]
+    async fn a_range_without_a_leader_counts_if_the_survey_itself_learns_of_it() {
+        let routes = RefCell::new(BTreeSet::from([1, 2]));
+        let survey = |listed: BTreeSet<u64>| {
+            routes.borrow_mut().insert(3);
+            let mut facts = Cluster::new(3, &[&[1, 2, 3]]).verdict().facts;
+            facts.ranges = RangeHomes::group(listed.into_iter().map(|id| (id, [1, 2, 3].into())));
+            std::future::ready(judge(facts))
+        };
+        let (verdict, listed) = judge_all_listed(|| routes.borrow().clone(), survey).await;
+        assert!(listed.contains(&3) && !verdict.is_healthy() && !verdict.may_stop(1));
     }
 }
