@@ -27,6 +27,8 @@ pub(crate) struct Queue {
     pub(crate) submitted: Vec<u64>,
     /// Ring bytes of the record that is being placed and written.
     placing: u64,
+    /// Since when a batch has waited without any record becoming durable.
+    pub(crate) waiting_since: Option<Instant>,
 }
 
 /// What one step of the committer did.
@@ -48,6 +50,7 @@ impl Queue {
             is_sealed: false,
             submitted: vec![0; workers],
             placing: 0,
+            waiting_since: None,
         }
     }
 
@@ -136,6 +139,7 @@ impl Queue {
 
     fn recycle(&mut self, mut record: Record) {
         self.placing = 0;
+        self.waiting_since = (!self.records.is_empty()).then(Instant::now);
         record.empty();
         if self.spare.len() < SPARE_BUFFERS_MAX && record.bytes.capacity() <= 2 * RECORD_BYTES_SOFT {
             self.spare.push(record);
@@ -163,6 +167,7 @@ impl Engine {
             queue.put_event(Event::Removed(tombstone), bytes_max);
         }
         queue.submitted[worker] += 1;
+        queue.waiting_since.get_or_insert_with(Instant::now);
         queue.last().acknowledgements.push(Acknowledgement {
             worker,
             batch: batch.id,

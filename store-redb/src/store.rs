@@ -25,7 +25,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The open files of a node.
 #[derive(Debug)]
@@ -301,6 +301,14 @@ impl Store {
     /// gaps for the file's life, over clean stops too: a file that says less than was heard of it before is an older copy.
     pub fn last_record(&self) -> u64 {
         self.engine.last_record()
+    }
+
+    /// Returns how long a batch has been waiting without any write of the log finishing, or `None` if no batch waits. The time keeps
+    /// growing while the disk hangs or the log stays full.
+    pub fn log_wait(&self) -> Option<Duration> {
+        lock(&self.engine.queue)
+            .waiting_since
+            .map(|since| since.elapsed())
     }
 
     /// Counters.

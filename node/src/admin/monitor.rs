@@ -5,9 +5,9 @@ use crate::health::readiness::{Readiness, Stage};
 use crate::health::{Check, Facts, Kind, NodeReport, Service, Verdict, judge};
 use crate::meta::NodeState;
 use multiraft::GroupId;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OnceCell, watch};
 
 /// The time between two surveys of a ready node that nobody asks.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -27,8 +27,14 @@ const CONNECTING: Duration = Duration::from_secs(10);
 /// The latest verdict and the latest report of this node.
 pub(crate) struct Monitor {
     latest: watch::Sender<Latest>,
-    report: Mutex<Option<(Instant, Arc<NodeReport>)>>,
+    report: Mutex<Option<Arc<SharedReport>>>,
     wanted: Notify,
+}
+
+/// A report that is finished or still being made.
+struct SharedReport {
+    begun: Instant,
+    result: OnceCell<Arc<NodeReport>>,
 }
 
 struct Latest {
@@ -61,9 +67,29 @@ impl Monitor {
         self.latest.borrow().verdict.clone()
     }
 
-    /// Returns this node's latest report, and the time at which it was begun.
-    pub(super) fn report(&self) -> MutexGuard<'_, Option<(Instant, Arc<NodeReport>)>> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns a report that was begun at most `max_age` ago, and runs `make` if there is none. Callers share an unfinished report too,
+    /// because a report takes a second while a replica lags, and all nodes then ask for one every second.
+    pub(super) async fn report(
+        &self,
+        max_age: Duration,
+        make: impl Future<Output = NodeReport>,
+    ) -> Arc<NodeReport> {
+        let shared = {
+            let mut latest = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+            latest.take_if(|shared| shared.begun.elapsed() >= max_age);
+            let begin = || {
+                Arc::new(SharedReport {
+                    begun: Instant::now(),
+                    result: OnceCell::new(),
+                })
+            };
+            latest.get_or_insert_with(begin).clone()
+        };
+        shared
+            .result
+            .get_or_init(|| async { Arc::new(make.await) })
+            .await
+            .clone()
     }
 
     /// Stores the verdict of a survey that began at `begun`, unless a later survey has finished first.
@@ -168,5 +194,30 @@ impl Overview {
         for id in elsewhere.flat_map(|range| &range.ids) {
             routes.learn_leader(GroupId(*id), None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unfinished_report_is_shared_unless_a_fresh_one_is_wanted() {
+        let monitor = Monitor::default();
+        let make = |number: u64| async move {
+            tokio::task::yield_now().await;
+            NodeReport {
+                links: [number].into(),
+                ..NodeReport::default()
+            }
+        };
+        let (first, second, fresh) = tokio::join!(
+            biased;
+            monitor.report(Duration::MAX, make(1)),
+            monitor.report(Duration::MAX, make(2)),
+            monitor.report(Duration::ZERO, make(3))
+        );
+        let numbers = [first, second, fresh].map(|report| report.links.first().copied());
+        assert_eq!(numbers, [Some(1), Some(1), Some(3)]);
     }
 }

@@ -13,6 +13,8 @@ use tokio::task::JoinSet;
 
 /// A replica lags if it does not store the leader's log within this time.
 const CATCH_UP: Duration = Duration::from_millis(900);
+/// The disk counts as stuck if a write of the log has waited for this long.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The pause before the second sample of the leaders. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(7);
 /// The shortest pause for each range that is sampled again, so that thousands of lagging ranges are only sampled twice.
@@ -23,23 +25,21 @@ const BATCH: usize = 256;
 impl Overview {
     /// Returns a report that was begun at most `max_age` ago.
     pub(super) async fn report(self: &Arc<Self>, max_age: Duration) -> Arc<NodeReport> {
-        let begun = Instant::now();
-        if let Some((_, report)) = self
-            .monitor
-            .report()
-            .clone()
-            .filter(|(at, _)| begun - *at < max_age)
-        {
-            return report;
-        }
+        self.monitor.report(max_age, self.make_report()).await
+    }
+
+    async fn make_report(&self) -> NodeReport {
         let (links, (led, is_stalled)) = tokio::join!(self.probe_links(), self.sample_leaders());
         let faults = described(self.gatherer.fitness.condition().faults);
-        let report = Arc::new(NodeReport {
+        let log_wait = self.store.upgrade().and_then(|store| store.log_wait());
+        let is_stuck = log_wait.is_some_and(|wait| wait >= LOG_WAIT_MAX);
+        NodeReport {
             links,
             misses_nodes: false,
             impairment: is_stalled
                 .then_some(Impairment::Stalled)
-                .or(legacy::impairment(&faults)),
+                .or(legacy::impairment(&faults))
+                .or(is_stuck.then_some(Impairment::StuckDisk)),
             has_lost_files: !self.past().failed_checks.is_empty(),
             barred: self.audits.barred().keys().map(|group| group.0).collect(),
             frozen: self.frozen_seconds(&led),
@@ -53,9 +53,7 @@ impl Overview {
                 led.iter()
                     .map(|(group, it)| ((group.0, it.term()), it.replicas())),
             ),
-        });
-        *self.monitor.report() = Some((begun, report.clone()));
-        report
+        }
     }
 
     /// Returns the seconds for which each frozen range among `led` has been frozen. A range that was merged away is listed with 0.

@@ -112,6 +112,8 @@ pub struct NodeReport {
 pub enum Impairment {
     /// Its disk is nearly full.
     FullDisk,
+    /// Its log writes do not finish, or its store is full and no checkpoint finishes. Idle ranges do not notice that.
+    StuckDisk,
     /// Its process is about to exit.
     Stopping,
     /// A worker did not respond, so the report may lack ranges that the node leads.

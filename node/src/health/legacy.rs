@@ -74,6 +74,7 @@ pub(crate) fn impairment(unfit: &str) -> Option<Impairment> {
     let known = [
         (Fault::FullDisk, Impairment::FullDisk),
         (Fault::Stopping, Impairment::Stopping),
+        (Fault::Backlog, Impairment::StuckDisk),
     ];
     let mut found = known
         .into_iter()

@@ -124,6 +124,7 @@ fn misses_nodes(id: u64) -> String {
 fn impaired(id: u64, impairment: Impairment) -> String {
     match impairment {
         Impairment::FullDisk => format!("node {id} is short of disk space"),
+        Impairment::StuckDisk => format!("node {id} has a disk that does not finish its writes"),
         Impairment::Stopping => format!("node {id} is stopping"),
         Impairment::Stalled => format!("node {id} has a worker that does not respond"),
     }

@@ -51,3 +51,23 @@ fn a_write_of_the_log_that_does_not_return_ends_the_process() {
     );
     disk.go_on();
 }
+
+#[test]
+fn the_log_reports_a_wait_from_a_submit_until_the_last_record_is_durable() {
+    let opened = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options(1));
+    let store = opened.unwrap().store;
+    store.connect(vec![Arc::new(Nobody)]);
+    assert_eq!(store.log_wait(), None);
+    let mut storage = store.storage(0);
+    for group in [GroupId(5), GroupId(6)] {
+        storage.submit(LogBatch {
+            births: vec![birth(group)],
+            ..LogBatch::default()
+        });
+        assert!(store.log_wait().is_some());
+        store.seal();
+    }
+    assert!(store.commit_once() && store.log_wait().is_some());
+    assert!(store.commit_once());
+    assert_eq!(store.log_wait(), None);
+}

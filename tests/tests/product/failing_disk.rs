@@ -1,6 +1,6 @@
 //! Real processes whose checkpoints hang or fail: by a small library that is preloaded. The log's own writes pass.
 
-use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask, wait_until};
 use std::collections::BTreeMap;
 
 const RANGES: usize = 8;
@@ -73,6 +73,16 @@ fn a_node_whose_checkpoints_hang_lets_others_lead_and_says_why() {
         says("its checkpoints fall behind")
     });
     wait_until("others take all writes", || leads() == 0.0 && writer.round());
+    let answer = ask(
+        cluster.dir.path(),
+        &cluster.nodes[1],
+        &["node", "safe-to-stop", "3"],
+    );
+    let reasons = String::from_utf8_lossy(&answer.stderr);
+    assert!(
+        reasons.contains("node 1 has a disk that does not finish its writes"),
+        "{reasons}"
+    );
     disks.set(node, Wrong::Syncs, 0);
     wait_until("it leads again", || leads() > 0.0);
     writer.finds_all_through(node);
