@@ -336,7 +336,9 @@ impl ClusterFile {
         let mut others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
         others.all(|node| {
             let known = notes.met.get(node).map_or(0, |met| met.rules);
-            known >= rules || notes.is_lost(*node) || (uptime >= GONE_AFTER && !heard.met.contains(node))
+            // The cluster refuses a node that has left or was declared lost, so its version does not matter.
+            let is_refused = notes.left.contains(node) || notes.is_lost(*node);
+            known >= rules || is_refused || (uptime >= GONE_AFTER && !heard.met.contains(node))
         })
     }
 
@@ -832,6 +834,23 @@ mod tests {
         assert!(!cluster_file.all_have(RULES, Duration::ZERO) && cluster_file.all_have(RULES, GONE_AFTER));
         cluster_file.meet(NodeId(2), old(7));
         assert!(!cluster_file.all_have(RULES, GONE_AFTER), "it is there");
+    }
+
+    #[test]
+    fn an_older_node_that_has_left_does_not_delay_newer_rules() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        let old = || Met {
+            rules: RULES - 1,
+            ..Met::of(7, 1)
+        };
+        cluster_file
+            .change(|notes| drop(notes.met.insert(2, old())))
+            .unwrap();
+        cluster_file.meet(NodeId(2), old());
+        assert!(!cluster_file.use_rules(RULES));
+        cluster_file.change(|notes| notes.left.extend([2])).unwrap();
+        assert!(cluster_file.use_rules(RULES));
     }
 
     #[test]
