@@ -18,7 +18,8 @@ impl AnswerSink for Selective {
 #[test]
 fn a_withdrawn_proposal_is_refused_and_the_others_keep_their_order() {
     let mut trio = Trio::led_by_first(1);
-    let sink = Arc::new(Selective(Arc::clone(&trio.clerk), trio.status(0, GROUP).term));
+    let term = trio.status(0, GROUP).hard_state.term;
+    let sink = Arc::new(Selective(Arc::clone(&trio.clerk), term));
     for turn in [&[101][..], &[103, 104, 105, 106]] {
         for &number in turn {
             let sink = sink.clone();
