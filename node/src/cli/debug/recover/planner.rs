@@ -9,7 +9,7 @@
 //! A range that has its majority is recovered too if the plan depends on its log, for example to end a merge. That loses nothing, because
 //! its best replica has every committed entry. If some nodes have no file and are not lost, only steps 1 and 4 are safe.
 
-use super::info::{Absorb, Info, Replica};
+use super::info::{Absorb, Info, Replica, Unborn};
 use super::plan::{Host, IDS_PER_RANGE, Item, Loss, Missing, NewMeta, Plan, Seen, TERMS, Verdict};
 use super::span::{Key, Range, Span};
 use super::survey::Survey;
@@ -49,6 +49,8 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
         planner.salvage()?;
         gaps = Some(planner.fill_gaps());
         planner.end_merges()?;
+    } else {
+        planner.check_uncollected_owners()?;
     }
     planner.list_gone_ranges(gaps.as_deref());
     if !drop_merged {
@@ -58,6 +60,7 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
     if survey.is_complete {
         planner.recover_dependent(&history)?;
     }
+    planner.mark_undone_merges();
     let losses = planner.losses(&history);
     let new_meta = planner.replace_meta();
     planner.raise_generations(&history);
@@ -285,18 +288,42 @@ impl<'a> Planner<'a> {
         item.unborn.clear();
     }
 
+    /// Refuses to recover an outdated replica whose keys the map shows on a node without a file. That node may still serve them, and the
+    /// raised generation would make the outdated copy replace its range in the map.
+    fn check_uncollected_owners(&self) -> Result<(), Failure> {
+        let survey = self.survey;
+        for (id, range) in self.served().filter(|(id, _)| !self.works(*id)) {
+            let map = survey.meta().into_iter().flat_map(|meta| &meta.map);
+            let newer = map.filter(|mapped| is_newer((mapped.id, &mapped.range), (id, range)));
+            let mut homes = newer.flat_map(|mapped| mapped.nodes.values());
+            if let Some(node) = homes.find(|node| survey.is_unknown(**node)) {
+                let message = format!(
+                    "the remaining replica of range {id} is outdated, and node {node} may have a newer copy of its keys"
+                );
+                return Err(Failure::new(Code::Conflict, message).hint(
+                    "stop that node and collect there, too; or name it with --lost if it is lost for good",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the children of unapplied splits that the plan cannot recover, because a file of an older version lacks their members.
+    fn unplanned(&self) -> Vec<&'a Unborn> {
+        let survey = self.survey;
+        let best = self.served().filter_map(|(id, _)| survey.best(id));
+        best.flat_map(|(_, found)| &found.unborn)
+            .filter(|unborn| unborn.members.is_none() && !self.items.contains_key(&unborn.id))
+            .collect()
+    }
+
     /// Returns the keys that no range serves.
     fn gaps(&self) -> Vec<Span> {
-        let best = self.served().filter_map(|(id, _)| self.survey.best(id));
-        let unplanned = best.flat_map(|(_, found)| &found.unborn);
-        let unplanned =
-            unplanned.filter(|unborn| unborn.members.is_none() && !self.items.contains_key(&unborn.id));
-        let served = self.served().map(|(_, range)| range);
-        Span::default().without(
-            served
-                .chain(unplanned.map(|unborn| &unborn.range))
-                .map(|range| &range.span),
-        )
+        let mut spans: Vec<&Span> = self.served().map(|(_, range)| &range.span).collect();
+        for unborn in self.unplanned() {
+            spans.push(&unborn.range.span);
+        }
+        Span::default().without(spans)
     }
 
     /// Creates ranges from the parts of outdated replicas that lie in gaps, newest data first. A split cannot move a range's first key.
@@ -405,6 +432,8 @@ impl<'a> Planner<'a> {
     fn list_gone_ranges(&mut self, gaps: Option<&[Span]>) {
         let survey = self.survey;
         let Some(gaps) = gaps else { return };
+        // The next start creates these ranges. A tombstone would make their split drop the rows.
+        let unplanned: BTreeSet<u64> = self.unplanned().iter().map(|unborn| unborn.id).collect();
         for mapped in survey.meta().iter().flat_map(|meta| &meta.map) {
             // An outdated map may list a range that was merged into a newer one since.
             let newer = self
@@ -415,7 +444,7 @@ impl<'a> Planner<'a> {
                 .span
                 .without(newer.map(|(_, range)| &range.span))
                 .is_empty();
-            if survey.best(mapped.id).is_none() && !is_replaced {
+            if survey.best(mapped.id).is_none() && !is_replaced && !unplanned.contains(&mapped.id) {
                 let item = Item::new(mapped.id, Some(mapped.range.clone()), Verdict::Gone);
                 self.items.insert(mapped.id, item);
             }
@@ -423,7 +452,7 @@ impl<'a> Planner<'a> {
         if survey.meta().is_none() {
             for (id, _) in survey
                 .generations()
-                .filter(|(_, generation)| generation.is_some())
+                .filter(|(id, generation)| generation.is_some() && !unplanned.contains(id))
             {
                 self.items
                     .entry(id)
@@ -493,6 +522,23 @@ impl<'a> Planner<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Marks the frozen ranges that thaw although lost replicas of the left neighbour may have absorbed them and taken writes to their keys.
+    fn mark_undone_merges(&mut self) {
+        let survey = self.survey;
+        for id in survey.ids() {
+            let Some(left) = survey.best(id).and_then(|(_, best)| best.frozen_into) else {
+                continue;
+            };
+            let survivor = self.items.get(&left).and_then(|item| item.survivor.as_ref());
+            if self.works(left) || survivor.is_some_and(|survivor| !survivor.may_miss_writes) {
+                continue;
+            }
+            if let Some(survivor) = self.items.get_mut(&id).and_then(|item| item.survivor.as_mut()) {
+                survivor.may_miss_writes |= survivor.thaws;
+            }
+        }
     }
 
     fn losses(&self, history: &History) -> Vec<Loss> {
@@ -590,6 +636,11 @@ fn has_thawed(absorb: &Absorb, id: u64, range: &Range) -> bool {
     range.generation > absorb.right.generation && (id == absorb.id || is_its_part)
 }
 
+/// Returns `true` if the map rejects `range` while it holds `mapped`.
+fn is_newer((mapped_id, mapped): (u64, &Range), (id, range): (u64, &Range)) -> bool {
+    mapped.generation >= range.generation + u64::from(mapped_id == id) && mapped.span.overlaps(&range.span)
+}
+
 /// The descriptors that the map or a route table may hold after the start.
 struct History {
     /// The maps of all replicas of the meta group.
@@ -659,10 +710,8 @@ impl History {
 
     /// Returns the entries of the map that make it reject this range.
     fn newer(&self, id: u64, range: &Range) -> impl Iterator<Item = &Range> {
-        let newer = self.mapped.iter().filter(move |(other, theirs)| {
-            theirs.generation >= range.generation + u64::from(*other == id)
-                && theirs.span.overlaps(&range.span)
-        });
+        let mapped = self.mapped.iter();
+        let newer = mapped.filter(move |(other, theirs)| is_newer((*other, theirs), (id, range)));
         newer.map(|(_, theirs)| theirs)
     }
 

@@ -3,7 +3,7 @@
 //! A range has its majority if the remaining replicas could elect one of them by Raft's rules. The best replica is the one with the most
 //! recent log: the term of the last entry counts first, then its index.
 
-use super::info::{Info, Members, MetaState, Parent, Place, Replica};
+use super::info::{Info, MetaState, Parent, Place, Replica};
 use super::plan::{End, Survivor, TERMS};
 use crate::exit::{Code, Failure};
 use multiraft::{GroupId, SplitChild};
@@ -129,6 +129,11 @@ impl<'a> Survey<'a> {
         }
     }
 
+    /// Returns `true` if the node has no file and is not lost, so it may still be running.
+    pub(super) fn is_unknown(&self, node: u64) -> bool {
+        self.home(node) == Home::Unknown
+    }
+
     /// Returns the ids of all ranges that have a replica on a remaining node.
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
         self.replicas.keys().copied()
@@ -215,7 +220,7 @@ impl<'a> Survey<'a> {
             return Ok(None);
         };
         let mut homes = best.members.nodes.values();
-        if let Some(silent) = homes.find(|node| self.home(**node) == Home::Unknown) {
+        if let Some(silent) = homes.find(|node| self.is_unknown(**node)) {
             let message = format!(
                 "range {id} has lost its majority, and node {silent} may have the newest replica of it"
             );
@@ -231,7 +236,7 @@ impl<'a> Survey<'a> {
             cut: None,
             behind: 0,
             commit: commits.max().unwrap_or_default().min(best.last.index),
-            may_miss_writes: self.could_commit_alone(id, &best.members),
+            may_miss_writes: self.could_commit_alone(best),
             term: self.new_term(id),
             ends: self.ends(id, node),
             has_majority: self.has_majority(id),
@@ -250,8 +255,12 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns `true` if the missing members were enough for a commit. While the voters change, either half may have been enough.
-    fn could_commit_alone(&self, id: u64, members: &Members) -> bool {
-        let remaining = self.replicas(id).filter(|(_, found)| found.has_state);
+    /// An unusable replica that is ahead of `best` counts as missing, because the recovery deletes it.
+    fn could_commit_alone(&self, best: &Replica) -> bool {
+        let members = &best.members;
+        let remaining = self
+            .replicas(best.id)
+            .filter(|(_, found)| found.has_state && found.last <= best.last);
         let remaining: BTreeSet<u64> = remaining.map(|(_, found)| found.replica).collect();
         let could = |voters: &BTreeSet<u64>| voters.difference(&remaining).count() >= majority(voters);
         could(&members.voters) || (!members.outgoing.is_empty() && could(&members.outgoing))

@@ -549,6 +549,77 @@ fn a_second_plan_ends_what_a_half_applied_one_left() {
     );
 }
 
+#[test]
+fn a_partial_plan_does_not_replace_a_range_that_a_node_without_a_file_may_serve() {
+    for (id, start) in [(2, ""), (7, "m")] {
+        let mut known = meta(&[1], &[(id, span(start, None, 5))]);
+        let state = known.meta.as_mut().unwrap();
+        state.nodes.insert(4);
+        state.map[0].nodes.insert(9, 4);
+        let infos = [info(1, vec![known, holding(2, &[1, 2, 3], span("", None, 1))])];
+        let failure = plan(&infos, Some(BTreeSet::from([2, 3]))).unwrap_err();
+        assert_eq!(failure.code, Code::Conflict);
+        assert!(failure.message.contains("node 4"), "{failure}");
+        let complete = plan(&infos, None).unwrap();
+        assert_eq!(losses(&complete), [("", Missing::LaterWrites)]);
+    }
+}
+
+#[test]
+fn a_thawed_range_may_miss_the_writes_that_its_lost_neighbour_took() {
+    let is_named = |left: Option<&[u64]>| {
+        let left = left.map(|voters| holding(2, voters, span("", Some("m"), 1)));
+        let right = Replica {
+            frozen_into: Some(2),
+            ..holding(3, &[1], span("m", None, 1))
+        };
+        let found = plan(&[info(1, left.into_iter().chain([right]).collect())], None).unwrap();
+        found.losses.iter().any(|loss| loss.range == 3)
+    };
+    assert!(is_named(None));
+    assert!(is_named(Some(&[1, 2, 3])));
+    assert!(!is_named(Some(&[1, 2])), "node 2 alone could not commit a merge");
+}
+
+#[test]
+fn writes_that_only_a_barred_replica_has_are_named_as_lost() {
+    let may_miss = |index| {
+        let barred = Replica {
+            is_barred: true,
+            ..replica(2, 1, &[1, 2, 3], (1, index))
+        };
+        let infos = [
+            info(1, vec![barred]),
+            info(2, vec![replica(2, 2, &[1, 2, 3], (1, 9))]),
+        ];
+        let found = plan(&infos, None).unwrap();
+        found.losses.iter().any(|loss| loss.range == 2)
+    };
+    assert!(may_miss(10) && !may_miss(9));
+}
+
+#[test]
+fn the_child_of_an_unapplied_split_in_an_older_file_is_not_deleted() {
+    for has_map in [false, true] {
+        let mut known = meta(&[1], &[(2, span("", Some("m"), 2)), (9, span("m", None, 2))]);
+        if !has_map {
+            known.meta = None;
+        }
+        let mut parent = holding(2, &[1, 2, 3], span("", Some("m"), 2));
+        parent.unborn = vec![Unborn {
+            id: 9,
+            range: span("m", None, 2),
+            index: 0,
+            members: None,
+        }];
+        let mut old = info(1, vec![known, parent]);
+        old.notes = None;
+        let found = super::plan(&[old], None, false).unwrap();
+        assert_eq!(verdicts(&found), [(1, Verdict::Works), (2, Verdict::Recovered)]);
+        assert_eq!(item(&found, 2).unborn, [9]);
+    }
+}
+
 /// Splits and merges ranges at random, keeps replicas and a map from random moments, and checks the plan.
 #[test]
 fn any_mix_of_outdated_replicas_gives_one_range_per_key_that_the_map_accepts() {
