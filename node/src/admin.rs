@@ -336,12 +336,17 @@ impl Admin for Overview {
                 .for_each(|home| *replicas.entry(*home).or_default() += 1);
             *leads.entry(self.view.leader(range.group)).or_default() += 1;
         }
+        // The command line connects to these addresses, so an isolated copy must not report those of the original nodes.
+        let copies = self.cluster_file.isolated();
         let row = |member: Member| NodeRow {
             id: member.node.0,
             live: self.is_live(member.node),
             replicas: replicas.get(&member.node).copied().unwrap_or_default(),
             leads: leads.get(&Some(member.node)).copied().unwrap_or_default(),
-            address: member.addresses.quic,
+            address: match &copies {
+                Some(copies) => copies.get(&member.node).cloned().unwrap_or_default(),
+                None => member.addresses.quic,
+            },
             version: member.version,
             labels: member.labels.into_iter().collect(),
         };

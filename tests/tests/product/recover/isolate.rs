@@ -1,7 +1,7 @@
 //! `flotilla debug isolate`: copies of the data directories run beside the original cluster without reaching it.
 
 use super::{check, text, write};
-use flotilla_tests::cluster::{Cluster, Node, flotilla, free_ports};
+use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, free_ports};
 use std::path::Path;
 use std::process::Command;
 
@@ -69,5 +69,11 @@ fn isolated_copies_serve_the_backup_beside_the_running_cluster() {
     write(&copies[0], 3);
     check(&copies[1], 3);
     check(&cluster.nodes[2], 2);
+    let checked = ask(dir.path(), &copies[0], &["range", "check"]);
+    let report = String::from_utf8_lossy(&checked.stdout);
+    assert!(
+        report.contains("does not answer"),
+        "the original node 3 answered: {report}"
+    );
     assert!(copies.iter().chain(&cluster.nodes).all(|node| !node.has_ended()));
 }
