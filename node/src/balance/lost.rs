@@ -62,9 +62,11 @@ mod tests {
     #[test]
     fn no_advice_is_to_start_or_keep_a_node_that_was_declared_lost() {
         for health in [Health::Silent(3), Health::Dead] {
-            let mut picture = cluster(3, 3);
+            let mut picture = cluster(4, 3); // range 4 is on nodes 1, 2 and 3
             declare_lost(&mut picture, 1, health);
-            let why = plan(&picture).blocked.remove(0).why;
+            picture.nodes.get_mut(&4).unwrap().state = NodeState::Draining;
+            let blocked = plan(&picture).blocked;
+            let why = &blocked.iter().find(|blocked| blocked.range == 4).unwrap().why;
             assert!(why.ends_with(": add a node"), "{why}");
             let hint = |picture: &Picture, order| weigh(picture, &order).unwrap_err().hint.unwrap();
             let order = |node, wish| Order::Node { node, wish };
