@@ -234,6 +234,18 @@ fn a_cut_in_one_direction_is_seen_from_every_node() {
 }
 
 #[test]
+fn a_node_that_reaches_no_majority_says_that_it_may_be_cut_off() {
+    let has_caveat = |cluster: Cluster| {
+        let problems = cluster.verdict().problems;
+        problems
+            .iter()
+            .any(|problem| problem.contains("ask another node"))
+    };
+    assert!(has_caveat(three().cut(2, 1).cut(3, 1)));
+    assert!(!has_caveat(three().down(3)));
+}
+
+#[test]
 fn a_joint_membership_needs_both_majorities() {
     let mut cluster = Cluster::new(4, &[&[1, 2, 3], &[1, 2, 4]]);
     cluster.replicas(3).outgoing = [1, 2, 3].into();

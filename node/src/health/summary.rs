@@ -17,6 +17,7 @@ const NO_RANGES: &str = "no range is known yet";
 /// Returns everything that makes the cluster unhealthy, the worst first.
 pub(super) fn problems(verdict: &Verdict) -> Vec<String> {
     let mut problems = range_problems(verdict);
+    problems.extend(isolation(verdict));
     let settled = || {
         verdict
             .facts
@@ -81,6 +82,17 @@ fn range_problems(verdict: &Verdict) -> Vec<String> {
         some(counts.short, "too few replicas"),
     ];
     problems.into_iter().flatten().collect()
+}
+
+/// Returns a caveat if the observer cannot distinguish an outage of the cluster from its own isolation.
+fn isolation(verdict: &Verdict) -> Option<String> {
+    let ((reached, members), observer) = (verdict.live_nodes(), verdict.facts.observer);
+    (2 * reached <= members && verdict.counts().no_majority > 0).then(|| {
+        format!(
+            "node {observer} reaches only {reached} of {members} nodes, including itself, so it may be the one that is cut off: \
+             ask another node before you act"
+        )
+    })
 }
 
 fn node_problems(verdict: &Verdict, id: u64, report: &NodeReport) -> Vec<String> {
