@@ -344,7 +344,10 @@ impl Peer {
 
     fn replicate(&mut self, now: Instant) {
         self.next = self.matched.next();
+        // A fetch of the entries that are still the next ones must not be ordered twice.
+        let fetching = self.fetching.filter(|first| *first == self.next);
         self.enter(Progress::Replicate(Inflight::new(now)));
+        self.fetching = fetching;
     }
 
     /// Changes the way of sending, and forgets what was in flight.
