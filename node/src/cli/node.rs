@@ -133,11 +133,13 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
 /// Returns a warning if `node replace` would remove a node that does not count as lost yet.
 fn replace_warning(picture: &Picture, id: u64) -> Option<String> {
     let node = picture.nodes.get(&id).filter(|node| node.state.serves())?;
-    let Health::Silent(seconds) = node.health else {
-        return None;
+    let (health, node, wish) = (node.health, id, Wish::Replace);
+    let seconds = match health {
+        // The order is checked again later. A refusal in this picture does not mean that it will be refused then.
+        Health::Silent(seconds) => seconds,
+        Health::Live if weigh(picture, &Order::Node { node, wish }).is_ok() => 0,
+        Health::Live | Health::Dead => return None,
     };
-    let (node, wish) = (id, Wish::Replace);
-    weigh(picture, &Order::Node { node, wish }).ok()?;
     Some(format!(
         "node {id} was seen as recently as {} ago, and may only be restarting. A replaced node can never rejoin",
         spoken(Duration::from_secs(seconds))
