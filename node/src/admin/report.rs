@@ -30,7 +30,8 @@ impl Overview {
 
     async fn make_report(&self) -> NodeReport {
         let (links, (led, is_stalled)) = tokio::join!(self.probe_links(), self.sample_leaders());
-        let faults = described(self.gatherer.fitness.condition().faults);
+        let condition = self.gatherer.fitness.condition();
+        let faults = described(condition.faults);
         let log_wait = self.store.upgrade().and_then(|store| store.log_wait());
         let is_stuck = log_wait.is_some_and(|wait| wait >= LOG_WAIT_MAX);
         NodeReport {
@@ -39,7 +40,10 @@ impl Overview {
             impairment: is_stalled
                 .then_some(Impairment::Stalled)
                 .or(legacy::impairment(&faults))
-                .or(is_stuck.then_some(Impairment::StuckDisk)),
+                .or(is_stuck.then_some(Impairment::StuckDisk))
+                .or(condition
+                    .is_disk_slower_than(CATCH_UP)
+                    .then_some(Impairment::SlowDisk)),
             has_lost_files: !self.past().failed_checks.is_empty(),
             barred: self.audits.barred().keys().map(|group| group.0).collect(),
             frozen: self.frozen_seconds(&led),

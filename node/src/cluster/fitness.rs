@@ -37,6 +37,13 @@ pub(crate) struct Condition {
     pub(crate) log_write_us: u32,
 }
 
+impl Condition {
+    /// Returns `true` if the disk has been slow for a while, and a log write takes longer than `limit`.
+    pub(crate) fn is_disk_slower_than(self, limit: Duration) -> bool {
+        self.faults & Fault::SlowDisk as u8 != 0 && Duration::from_micros(self.log_write_us.into()) > limit
+    }
+}
+
 impl Fitness {
     /// True: that is new.
     pub(crate) fn set(&self, fault: Fault, is_so: bool) -> bool {
@@ -79,6 +86,17 @@ pub(crate) fn described(faults: u8) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_is_too_slow_only_if_its_writes_stay_above_the_limit() {
+        let (fitness, limit) = (Fitness::default(), Duration::from_secs(1));
+        fitness.set_log_write(3 * limit);
+        assert!(!fitness.condition().is_disk_slower_than(limit));
+        fitness.set(Fault::SlowDisk, true);
+        assert!(fitness.condition().is_disk_slower_than(limit));
+        fitness.set_log_write(limit / 2);
+        assert!(!fitness.condition().is_disk_slower_than(limit));
+    }
 
     #[test]
     fn a_node_is_as_fit_as_it_says() {

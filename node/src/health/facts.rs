@@ -114,6 +114,8 @@ pub enum Impairment {
     FullDisk,
     /// Its log writes do not finish, or its store is full and no checkpoint finishes. Idle ranges do not notice that.
     StuckDisk,
+    /// Its log writes take so long that clients would time out if a range depended on it.
+    SlowDisk,
     /// Its process is about to exit.
     Stopping,
     /// A worker did not respond, so the report may lack ranges that the node leads.

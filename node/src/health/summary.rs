@@ -137,6 +137,7 @@ fn impaired(id: u64, impairment: Impairment) -> String {
     match impairment {
         Impairment::FullDisk => format!("node {id} is short of disk space"),
         Impairment::StuckDisk => format!("node {id} has a disk that does not finish its writes"),
+        Impairment::SlowDisk => format!("node {id} has a disk that is too slow to be relied on"),
         Impairment::Stopping => format!("node {id} is stopping"),
         Impairment::Stalled => format!("node {id} has a worker that does not respond"),
     }

@@ -12,6 +12,9 @@ const SLOW_TIMES: u32 = 5;
 const FAST_TIMES: u32 = 2;
 /// Looks in a row that say the same.
 const LOOKS: u32 = 10;
+/// After this many looks without a write, a slow measurement is out of date. Otherwise an idle node would stay slow
+/// after its disk has recovered.
+const IDLE_LOOKS: u32 = 60;
 
 /// What one node thinks of its disk.
 #[derive(Debug, Default)]
@@ -23,6 +26,8 @@ pub(super) struct SlowDisk {
     seen: (f64, u64),
     /// How long one takes, on average over the last looks.
     usual: Duration,
+    /// The number of looks since the last write.
+    idle: u32,
 }
 
 impl SlowDisk {
@@ -30,6 +35,10 @@ impl SlowDisk {
     pub(super) fn measure(&mut self, seconds: f64, writes: u64) -> Duration {
         let (before, count) = std::mem::replace(&mut self.seen, (seconds, writes));
         let new = writes.saturating_sub(count);
+        self.idle = if new > 0 { 0 } else { self.idle.saturating_add(1) };
+        if self.idle >= IDLE_LOOKS {
+            self.usual = self.usual.min(SLOW / 2);
+        }
         if new > 0 {
             let took = Duration::from_secs_f64((seconds - before).max(0.0) / new as f64);
             self.usual = match self.usual {
@@ -88,6 +97,22 @@ mod tests {
         assert!(after(&mut disk, 1, 400, [5, 8]));
         assert!(after(&mut disk, 9, 4, [5, 8]), "one good moment does not count");
         assert!(!after(&mut disk, 30, 4, [5, 8]));
+    }
+
+    #[test]
+    fn an_idle_node_does_not_stay_slow() {
+        let mut disk = SlowDisk::default();
+        assert!(after(&mut disk, LOOKS, 3000, [5, 8]));
+        let mut idle = |looks: u32| {
+            for _ in 0..looks {
+                let (seconds, writes) = disk.seen;
+                disk.measure(seconds, writes);
+                disk.look(vec![ms(5), ms(8)]);
+            }
+            disk.is_slow
+        };
+        assert!(idle(IDLE_LOOKS - 1));
+        assert!(!idle(LOOKS));
     }
 
     #[test]
