@@ -142,7 +142,7 @@ pub(super) fn failure(error: Error) -> Failure {
         Error::Refused(Reason::TimedOut) | Error::TimedOut => {
             Failure::new(Code::TimedOut, text).hint("nothing was changed; allow more with --timeout")
         }
-        Error::Unknown => Failure::new(Code::TimedOut, text).hint("read before you repeat it"),
+        Error::Unknown => Failure::new(Code::TimedOut, text).hint("repeat it only if that is safe"),
         Error::Refused(_) => Failure::new(Code::Failed, text).hint("nothing was changed; try again"),
         Error::CannotConnect(_) | Error::Disconnected | Error::Dropped => {
             Failure::new(Code::CannotConnect, text)

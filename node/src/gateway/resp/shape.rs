@@ -109,7 +109,7 @@ pub(super) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, an
 pub(super) fn refusal_text(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Unknown => {
-            "UNKNOWN the outcome is not known: the command may have taken effect or may yet; read before you repeat it"
+            "UNKNOWN the outcome is not known: the command may have taken effect or may yet; repeat it only if that is safe"
         }
         Outcome::Refused(Refusal::Overloaded) => "TRYAGAIN overloaded: nothing was changed, try again later",
         Outcome::Refused(Refusal::NoSpace) => {
