@@ -67,6 +67,7 @@ fn without_faults_everything_passes_at_once_and_in_order() {
     assert!(out.iter().copied().eq((0..PACKETS).map(sent)));
     let all = Tally {
         received: PACKETS,
+        received_bytes: PACKETS * 1_000,
         forwarded: PACKETS,
         forwarded_bytes: PACKETS * 1_000,
         ..Tally::default()
