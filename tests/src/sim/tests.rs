@@ -158,12 +158,14 @@ fn nothing_stays_stuck_where_groups_move_away_from_an_absent_node() {
 }
 
 /// Runs seeds with a broken part until `checker` complains; other checkers may be faster in some runs.
-fn finds(bug: Bug, checker: &str, seeds_max: u64) {
+fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
     let settings = Settings {
         bug: Some(bug),
         ..Settings::default()
     };
     let mut others = Vec::new();
+    // Any change to the product shifts what each seed does. The search ends at the first hit, so the margin is free.
+    let seeds_max = 4 * usual_seeds;
     for seed in 1..=seeds_max {
         match run(seed, &settings).violation {
             Some(violation) if violation.to_string().contains(checker) => return,
