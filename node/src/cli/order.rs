@@ -6,7 +6,7 @@ use super::meta::not_understood;
 use super::output::{self, Format, json_list};
 use super::survey::surveyed_picture;
 use crate::balance::Picture;
-use crate::balance::orders::{Channel, Order, Submitted, operation_of, submit, weigh};
+use crate::balance::orders::{Change, Channel, Order, Submitted, operation_of, submit, weigh};
 use crate::exit::{Code, Failure};
 use crate::meta::command::FENCING_RULES;
 use crate::meta::{Answer, Command};
@@ -100,12 +100,13 @@ pub(super) fn run(order: &Order, arguments: &OrderArguments, output: Format) -> 
 
 /// Checks an order, and submits it unless it is a dry run.
 pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result<Given, Failure> {
+    let channel = ClientChannel { client, order };
     let Submitted { decision, operation } = match is_dry {
         true => Submitted {
-            decision: weigh(&surveyed_picture(client).await?, order)?,
+            decision: weigh(&channel.picture().await?, order)?,
             operation: None,
         },
-        false => submit(&ClientChannel(client), order).await?,
+        false => submit(&channel, order).await?,
     };
     Ok(Given {
         has_effect: decision.command.is_some(),
@@ -115,17 +116,27 @@ pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result
     })
 }
 
-struct ClientChannel<'a>(&'a Client);
+struct ClientChannel<'a> {
+    client: &'a Client,
+    order: &'a Order,
+}
 
 impl Channel for ClientChannel<'_> {
     type Error = Failure;
 
     async fn picture(&self) -> Result<Picture, Failure> {
-        surveyed_picture(self.0).await
+        match self.order {
+            // The check of a transfer does not use the survey, which takes seconds while a link is cut.
+            Order::Range {
+                change: Change::Lead { .. },
+                ..
+            } => picture(self.client).await,
+            _ => surveyed_picture(self.client).await,
+        }
     }
 
     async fn send(&self, command: &Command) -> Result<Option<Answer>, Failure> {
-        match self.0.order(&command.encode()).await {
+        match self.client.order(&command.encode()).await {
             Ok(answer) => Answer::decode(&answer).map(Some).map_err(|_| not_understood()),
             // An older node cannot decode the command, and a newer one rejects it while older nodes run.
             Err(Error::BadRequest(_)) if command.rules() >= FENCING_RULES => Ok(None),
