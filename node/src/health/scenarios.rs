@@ -218,6 +218,21 @@ fn orders_and_explanations_follow_the_survey() {
 }
 
 #[test]
+fn the_other_cuts_of_a_node_that_the_observer_does_not_reach_are_named() {
+    let cluster = five().cut(1, 2).cut(2, 3).cut(4, 5);
+    let verdict = cluster.verdict();
+    assert_eq!(verdict.cut_links(), [(2, 3), (4, 5)]);
+    for problem in [
+        "node 2 cannot be reached from node 1, although other nodes reach it",
+        "nodes 2 and 3 cannot reach each other",
+    ] {
+        assert!(verdict.problems.iter().any(|it| it == problem), "{verdict:?}");
+    }
+    assert_eq!(cluster.asking(4).verdict().cut_links(), [(1, 2), (2, 3)]);
+    assert_eq!(five().down(2).verdict().cut_links(), []);
+}
+
+#[test]
 fn a_cut_in_one_direction_is_seen_from_every_node() {
     let cluster = three().cut(1, 2);
     let beside = cluster.clone().asking(3).verdict();

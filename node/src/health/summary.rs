@@ -204,15 +204,27 @@ pub(super) fn stop_blockers(verdict: &Verdict, id: u64) -> Vec<String> {
 }
 
 impl Verdict {
-    /// Returns the pairs of nodes that both answered, but that do not reach each other.
+    /// Returns the pairs of running nodes that do not reach each other, the lower ID first.
+    ///
+    /// A node that is hidden from the observer has no report, but the reports of the others show which of them reach it. Its
+    /// link to the observer is left out, because that is a problem of its own.
     pub(crate) fn cut_links(&self) -> Vec<(u64, u64)> {
-        let nodes = self.facts.reports().map(|(id, _)| id);
+        let facts = &self.facts;
+        let runs = |id: &u64| facts.report(*id).is_some() || facts.is_hidden(*id);
+        let nodes = facts.members().map(|(id, _)| id).filter(runs);
         let nodes: Vec<u64> = nodes.filter(|id| !is_joining(self, *id)).collect();
+        let misses = |from: u64, to: u64| {
+            let is_named = from == facts.observer && facts.report(to).is_none();
+            !is_named
+                && facts
+                    .report(from)
+                    .is_some_and(|report| !report.links.contains(&to))
+        };
         let pairs = nodes
             .iter()
             .flat_map(|one| nodes.iter().map(|other| (*one, *other)));
         pairs
-            .filter(|(one, other)| one < other && !self.facts.are_linked(*one, *other))
+            .filter(|&(one, other)| one < other && (misses(one, other) || misses(other, one)))
             .collect()
     }
 
