@@ -194,23 +194,26 @@ async fn begin(
         }
         Ok(left.is_none().then_some(()))
     };
-    let (what, undo, outcome) = match wish {
-        Wish::Drain => (
-            "draining",
-            format!("undrain {node}"),
-            "leads nothing: it can be stopped",
-        ),
-        _ => (
-            "taking out",
-            format!("decommission {node} --cancel"),
-            "has left: it can be switched off",
-        ),
+    let (what, outcome) = match wish {
+        Wish::Drain => ("draining", "leads nothing: it can be stopped"),
+        _ => ("taking out", "has left: it can be switched off"),
     };
-    let hint = format!("`flotilla node {undo}` takes it back");
+    let hint = unfinished_hint(node, wish);
     wait.until(&format!("{what} node {node}"), hint, LOOK, look)
         .await?;
     given.show_end(&format!("node {node} {outcome}"), output);
     Ok(())
+}
+
+/// Returns the hint for a wait that ends before the order is complete.
+fn unfinished_hint(node: u64, wish: Wish) -> String {
+    let explain = format!("`flotilla node explain {node}` shows what is left to do");
+    match wish {
+        Wish::Drain => format!("`flotilla node undrain {node}` takes it back"),
+        // The node is lost, so cancelling would only stop the repair of its ranges.
+        Wish::Replace => format!("{explain}; `flotilla node replace {node} --wait` waits again"),
+        _ => format!("{explain}; `flotilla node decommission {node} --cancel` takes it back"),
+    }
 }
 
 /// What a node has that it is to lose, in words; None: nothing.
@@ -312,6 +315,16 @@ mod tests {
         };
         assert!(warning(Health::Silent(6)).unwrap().contains("6s ago"));
         assert_eq!([warning(Health::Dead), warning(Health::Live)], [None, None]);
+    }
+
+    #[test]
+    fn cancelling_is_not_suggested_for_a_lost_node() {
+        let hint = unfinished_hint(2, Wish::Replace);
+        assert!(
+            hint.contains("node explain 2") && !hint.contains("--cancel"),
+            "{hint}"
+        );
+        assert!(unfinished_hint(2, Wish::Decommission).contains("decommission 2 --cancel"));
     }
 
     #[test]
