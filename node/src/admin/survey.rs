@@ -128,10 +128,9 @@ impl Overview {
         if !records.any(|record| record.state == NodeState::Draining) {
             return BTreeMap::new();
         }
-        if may_ask
-            && let Ok(Ok(ends)) = tokio::time::timeout(MAINTENANCE_TIMEOUT, self.meta.maintenance()).await
-        {
-            let left = |(id, end): (u64, u64)| (id, end.saturating_sub(wall_clock()) / 1000);
+        let read = async { tokio::try_join!(self.meta.maintenance(), self.meta.clock()) };
+        if may_ask && let Ok(Ok((ends, clock))) = tokio::time::timeout(MAINTENANCE_TIMEOUT, read).await {
+            let left = |(id, end): (u64, u64)| (id, end.saturating_sub(clock).div_ceil(1000));
             return ends.into_iter().map(left).collect();
         }
         let previous = self.monitor.verdict();

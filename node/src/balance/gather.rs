@@ -45,6 +45,9 @@ impl Gatherer {
         self.doubt_deaths(&mut nodes).await;
         let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
         picture.dead_after = self.dead_after.as_secs();
+        if !maintenance.is_empty() {
+            picture.meta_clock = client.clock().await?;
+        }
         picture.set_maintenance(maintenance, |id| self.silence(NodeId(id)).as_secs());
         let told = self.used().await;
         let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);

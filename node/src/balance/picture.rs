@@ -4,6 +4,7 @@ use crate::cluster::fitness::{Fault, described};
 use crate::meta::{NodeState, Operation, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The cluster, as somebody sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,9 @@ pub struct Picture {
     /// the scheduler removes it. Sent after the other fields: see [`Picture::encode`].
     #[serde(skip)]
     pub maintenance: BTreeMap<u64, u64>,
+    /// The meta group's clock, to which the ends in `maintenance` refer. It is 0 if no maintenance is announced.
+    #[serde(skip)]
+    pub meta_clock: u64,
     /// A survey of the cluster's health, for the safety checks of orders (`redundancy::verdict`). It is not sent with the picture.
     #[serde(skip)]
     pub facts: Option<std::sync::Arc<crate::health::Facts>>,
@@ -39,14 +43,15 @@ impl Picture {
     /// Returns the bytes for the command line. Newer fields follow the original format, because older command
     /// lines ignore trailing bytes.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(self, &self.maintenance)).expect("plain data always has a byte form")
+        postcard::to_stdvec(&(self, &self.maintenance, self.meta_clock))
+            .expect("plain data always has a byte form")
     }
 
     /// Decodes the picture of a node of this or an older version. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Option<Picture> {
         let (mut picture, rest): (Picture, _) = postcard::take_from_bytes(bytes).ok()?;
         if !rest.is_empty() {
-            picture.maintenance = postcard::from_bytes(rest).ok()?;
+            (picture.maintenance, picture.meta_clock) = postcard::from_bytes(rest).ok()?;
         }
         Some(picture)
     }
@@ -60,6 +65,12 @@ impl Picture {
             }
         }
         self.maintenance = maintenance;
+    }
+
+    /// Returns the time that is left of the node's maintenance, or `None` if none is announced.
+    pub fn maintenance_left(&self, node: u64) -> Option<Duration> {
+        let end = self.maintenance.get(&node)?;
+        Some(Duration::from_millis(end.saturating_sub(self.meta_clock)))
     }
 }
 

@@ -261,9 +261,12 @@ impl Planner {
                 tracing::info!(node = id, "a node has left the cluster, and may be switched off");
             }
         }
-        for (id, _) in picture.maintenance.iter().filter(|(_, end)| **end <= wall) {
-            let node = NodeId(*id);
-            self.client.order(&Command::EndMaintenance { node }).await?;
+        for node in maintenance_to_check(picture) {
+            // A failure must not hold up repairs, because the command is sent in every round.
+            if let Err(why) = self.client.order(&Command::EndMaintenance { node }).await {
+                tracing::debug!(%why, node = node.0, "the end of the maintenance is checked later");
+                break;
+            }
         }
         Ok(())
     }
@@ -291,6 +294,16 @@ impl Planner {
             answer => Ok(Some(answer)),
         }
     }
+}
+
+/// Returns the nodes for which to propose `Command::EndMaintenance`: the one whose maintenance ends first, and all that
+/// are overdue. Only the meta group's clock decides, and that clock only advances with entries. A command that comes too
+/// early does nothing but advance it.
+fn maintenance_to_check(picture: &Picture) -> Vec<NodeId> {
+    let first = picture.maintenance.values().min().copied().unwrap_or_default();
+    let ends = picture.maintenance.iter();
+    let due = ends.filter(|(_, end)| **end <= first.max(picture.meta_clock));
+    due.map(|(id, _)| NodeId(*id)).collect()
 }
 
 /// Why an operation is given up. A learner that it leaves behind is one too many, and goes.

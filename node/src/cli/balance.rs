@@ -1,7 +1,6 @@
 //! `flotilla balance`: how replicas are placed, whether that is as it should be, and what is moved next.
 
 use super::connect::{ConnectArguments, with_client};
-use super::meta::now;
 use super::node::labels;
 use super::ops;
 use super::order::{self, OrderArguments, picture};
@@ -16,7 +15,6 @@ use clap::{Args, Subcommand};
 use multiraft::GroupId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BalanceCommand {
@@ -210,10 +208,9 @@ fn average(picture: &Picture) -> [f64; 2] {
 
 /// What is special about a node.
 fn remarks(picture: &Picture, id: u64, node: &Node) -> Vec<String> {
-    let maintenance = picture.maintenance.get(&id).map(|end| {
-        let left = Duration::from_millis(end.saturating_sub(now()));
-        format!("maintenance ends in {}", spoken(left))
-    });
+    let maintenance = picture
+        .maintenance_left(id)
+        .map(|left| format!("maintenance ends in {}", spoken(left)));
     let state = (node.state != NodeState::Joined).then(|| node.state.to_string());
     let health = match node.health {
         Health::Live => None,
@@ -366,6 +363,16 @@ mod tests {
     use crate::cli::tests::golden;
     use crate::meta::OperationKind;
     use multiraft::NodeId;
+
+    #[test]
+    fn the_time_left_of_a_maintenance_does_not_depend_on_the_wall_clock() {
+        let mut picture = cluster(3, 3);
+        (picture.maintenance, picture.meta_clock) = (BTreeMap::from([(2, 7_201_000)]), 1_000);
+        assert_eq!(
+            remarks(&picture, 2, &picture.nodes[&2]),
+            ["maintenance ends in 2h"]
+        );
+    }
 
     #[test]
     fn results_look_like_this() {

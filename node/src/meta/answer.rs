@@ -51,6 +51,8 @@ pub enum Answer {
     Merged(Vec<(u64, u64)>),
     /// The end of each announced maintenance in milliseconds since 1970, by node.
     Maintenance(BTreeMap<u64, u64>),
+    /// The group's clock as of its last entry, in milliseconds since 1970.
+    Clock(u64),
 }
 
 /// What whoever moves replicas must know.

@@ -219,6 +219,15 @@ impl MetaClient {
         }
     }
 
+    /// Returns the group's clock as of its last entry, in milliseconds since 1970. While maintenance is announced, the
+    /// scheduler adds an entry every second. A leader that is too old for maintenance refuses the query.
+    pub async fn clock(&self) -> Result<u64, Failed> {
+        match self.read(&Query::Clock).await? {
+            Answer::Clock(clock) => Ok(clock),
+            other => Err(unexpected(other)),
+        }
+    }
+
     /// Returns `true` if all nodes can apply `Command::Conditional`.
     pub fn enforces_conditions(&self) -> bool {
         self.service.allows(FENCING_RULES)

@@ -7,6 +7,7 @@ use super::query::Query;
 use super::record::{JournalEntry, Operation};
 use super::rows::{self, Ledger, Table};
 use crate::kv::State;
+use crate::kv::state::clock;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
@@ -48,6 +49,7 @@ fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
             Answer::Merged(groups.filter_map(into).collect())
         }
         Query::Maintenance => Answer::Maintenance(maintenance::announced(state)),
+        Query::Clock => Answer::Clock(clock(state).0),
         Query::Placement => Answer::Placement(Placement {
             running: rows::all(state, Table::Running),
             settings: rows::settings(state),

@@ -221,6 +221,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         Query::Placement,
         Query::Merged { groups: vec![5, 300] },
         Query::Maintenance,
+        Query::Clock,
     ];
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }
@@ -282,6 +283,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         }),
         Answer::Maintenance(BTreeMap::from([(3, 7_200_900)])),
         Answer::Refused(Refused::Changed("range 5 has changed".to_owned())),
+        Answer::Clock(7_200_000),
     ];
     let all = others.into_iter().chain(refusals).chain(newest);
     all.map(|one| one.encode().to_vec()).collect()

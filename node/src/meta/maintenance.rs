@@ -2,7 +2,7 @@
 //!
 //! The announcement is a row of the meta group, so it survives restarts and changes of the leader. It is in
 //! force until the scheduler proposes `Command::EndMaintenance`, which takes effect only if the group's clock
-//! has reached the end.
+//! has reached the end. That clock can differ from every wall clock, so an end is only ever compared with it.
 
 use super::answer::{Answer, Refused};
 use super::apply::{Applier, Outcome, check_count};

@@ -47,6 +47,8 @@ pub enum Query {
     },
     /// The nodes for which maintenance is announced. Answers `Maintenance`.
     Maintenance,
+    /// The group's clock. Answers `Clock`.
+    Clock,
 }
 
 impl Query {

@@ -124,6 +124,10 @@ fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_
     insist(&cluster, other, &format!("node drain {id} --for 2h"));
     let replicas = row(&cluster, other, id).expect("its row")["replicas"].clone();
     assert_ne!(replicas, 0);
+    wait_until("`status` counts down by the meta group's clock", || {
+        let status = output(&cluster, other, "status").stdout;
+        String::from_utf8_lossy(&status).contains("is not replaced for another 71")
+    });
     cluster.nodes[at].kill();
     wait_until(
         "it has been down for much longer than placement.dead_after",

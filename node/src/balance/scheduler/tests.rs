@@ -107,3 +107,14 @@ fn a_node_that_was_just_killed_gets_no_leaders() {
     crate::balance::gather::mark_unresponsive(&mut picture);
     assert!(!goes_to_3(&picture));
 }
+
+#[test]
+fn the_meta_group_is_asked_to_end_maintenance_whatever_the_wall_clock_shows() {
+    let mut picture = four(1);
+    assert_eq!(maintenance_to_check(&picture), []);
+    let ahead = wall_clock() + 86_400_000;
+    picture.maintenance = BTreeMap::from([(1, ahead + 9), (2, ahead), (3, ahead + 5)]);
+    assert_eq!(maintenance_to_check(&picture), [NodeId(2)]);
+    picture.meta_clock = ahead + 5;
+    assert_eq!(maintenance_to_check(&picture), [NodeId(2), NodeId(3)]);
+}
