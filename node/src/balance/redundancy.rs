@@ -6,7 +6,8 @@ use super::{Health, Picture, Range, plan};
 use crate::health::{
     Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Replicas, Response, Verdict, judge, legacy, zone_of,
 };
-use std::collections::BTreeSet;
+use crate::meta::NodeState;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the verdict for the picture's survey. The states of the nodes and the rules come from the picture, because an order is made
 /// conditional on those.
@@ -21,6 +22,20 @@ pub(crate) fn verdict(picture: &Picture) -> Verdict {
     }
     (facts.replicas, facts.is_confirmed) = (picture.settings.replicas, true);
     judge(facts)
+}
+
+/// Returns the ranges that would stop without each zone, judged by their placement alone. All nodes are presumed to
+/// work, so that a drain or an outage does not hide a lasting change.
+pub(super) fn zone_dependence(picture: &Picture) -> BTreeMap<String, Vec<u64>> {
+    let mut ideal = picture.clone();
+    ideal.facts = None;
+    ideal.nodes.retain(|_, node| node.state != NodeState::Left);
+    for node in ideal.nodes.values_mut() {
+        (node.state, node.health) = (NodeState::Joined, Health::Live);
+        node.unfit.clear();
+    }
+    ideal.ranges.values_mut().for_each(|range| range.barred.clear());
+    verdict(&ideal).zones
 }
 
 /// Returns the facts for a picture without a survey, such as that of a forecast. Live nodes are presumed to reach each other and to have

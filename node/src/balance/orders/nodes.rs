@@ -11,7 +11,7 @@ use crate::meta::condition::before_and_after;
 use crate::meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
 use crate::meta::{Command, NodeState};
 use multiraft::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, Failure> {
@@ -29,7 +29,10 @@ pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, 
             Err(conflict(format!("node {id} was declared lost by `flotilla debug recover`"))
                 .hint("wipe its disk, and add the machine as a new node with an unused id"))
         }
-        Wish::Drain => drain(picture, id, state),
+        Wish::Drain => match picture.maintenance_left(id) {
+            Some(left) => Ok(in_maintenance(id, left)),
+            None => drain(picture, id, state),
+        },
         Wish::Undrain => undrain(id, state),
         Wish::Stay => Ok(stay(picture, id, state)),
         Wish::Replace if is_up(picture, id) => Err(conflict(format!(
@@ -61,6 +64,17 @@ fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Failu
             Ok(Decision::send(set(id, NodeState::Draining), says))
         }
     }
+}
+
+/// Answers a plain drain of a node in maintenance. The announcement stays, because without it a node that is down
+/// could be replaced at once.
+fn in_maintenance(id: u64, left: Duration) -> Decision {
+    Decision::already(format!(
+        "node {id} is draining already, for maintenance that ends in {}. The drain ends at that time too. \
+         `flotilla node drain {id} --for DURATION` sets a new end. For a drain without an end, run \
+         `flotilla node undrain {id}` while the node is up, and then drain it again",
+        spoken(left)
+    ))
 }
 
 /// Checks a drain with announced maintenance. For a node that is draining already, only the end is set.
@@ -131,24 +145,46 @@ fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Fa
     check_view(picture)?;
     check_majorities(picture, id, Wish::Decommission)?;
     check_operations(picture, id, Wish::Decommission)?;
-    let says = format!(
+    let mut says = format!(
         "node {id} leaves for good, once other nodes have its {}",
         counted(replicas.count(), "replica")
     );
     let then = after(picture, &command);
     check_room(picture, &then)?;
-    check_way_out(then, id)?;
+    let end = check_way_out(then, id)?;
+    if let Some(warning) = zone_warning(picture, &end) {
+        says += &format!(". Warning: {warning}");
+    }
     Ok(Decision::send(command, says))
 }
 
-/// Refuses what the scheduler would not bring to an end.
-fn check_way_out(mut then: Picture, id: u64) -> Result<(), Failure> {
+/// Returns a warning if ranges tolerate the loss of any one zone as they are placed `now`, but not in the `end`.
+fn zone_warning(now: &Picture, end: &Picture) -> Option<String> {
+    let exposed: BTreeSet<u64> = redundancy::zone_dependence(now).into_values().flatten().collect();
+    let losses = redundancy::zone_dependence(end)
+        .into_iter()
+        .filter_map(|(zone, mut ranges)| {
+            ranges.retain(|range| !exposed.contains(range));
+            (!ranges.is_empty())
+                .then(|| format!("the loss of zone {zone} would stop {}", named("range", &ranges)))
+        });
+    let losses: Vec<String> = losses.collect();
+    (!losses.is_empty()).then(|| {
+        format!(
+            "afterwards, {}. To tolerate the loss of any one zone, add a node in this node's zone or in a new one",
+            losses.join(", and ")
+        )
+    })
+}
+
+/// Refuses an order that the scheduler would not complete. Returns the forecast for the ranges that are on the node.
+fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, Failure> {
     then.ranges.retain(|_, range| range.homes.contains(&id));
     then.settings.is_paused = true; // only what must be
     let (_, end, mut blocked) = forecast(&then, usize::MAX);
     blocked.retain(|blocked| end.ranges[&blocked.range].homes.contains(&id));
     let Some(first) = blocked.first() else {
-        return Ok(());
+        return Ok(end);
     };
     let ranges: Vec<u64> = blocked.iter().map(|blocked| blocked.range).collect();
     let why = format!(

@@ -82,12 +82,14 @@ impl Meta {
             Query::Ranges { from, limit },
             Query::Placement,
             Query::Maintenance,
+            Query::Clock,
         ];
         let [
             Answer::Overview(overview),
             Answer::Ranges { ranges, .. },
             Answer::Placement(placement),
             Answer::Maintenance(maintenance),
+            Answer::Clock(clock),
         ] = queries.map(|query| self.ask(&query))
         else {
             panic!("an answer does not fit its query");
@@ -107,6 +109,9 @@ impl Meta {
             (id, node)
         });
         let mut picture = compose(nodes.collect(), overview.meta.as_ref(), &ranges, placement);
+        if !maintenance.is_empty() {
+            picture.meta_clock = clock;
+        }
         picture.set_maintenance(maintenance, |_| 600);
         picture
     }
@@ -404,6 +409,7 @@ fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
     meta.apply(&end);
     let picture = Picture::decode(&meta.picture().encode()).unwrap();
     assert_eq!(picture.maintenance, BTreeMap::from([(5, 61_000)]));
+    assert_eq!(picture.maintenance_left(5), Some(Duration::from_millis(1)));
     assert_eq!(crate::balance::plan(&picture).repairs, 0);
     let why = meta.give(&of_node(5, Wish::Replace)).unwrap_err();
     assert!(why.message.contains("maintenance"), "{why}");
@@ -415,6 +421,19 @@ fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
         (NodeState::Joined, 0)
     );
     assert!(crate::balance::plan(&picture).repairs > 0);
+}
+
+#[test]
+fn a_plain_drain_keeps_an_announced_maintenance_and_says_when_it_ends() {
+    let meta = Meta::new();
+    meta.give(&maintain(5, 7200)).unwrap();
+    let decision = meta.give(&of_node(5, Wish::Drain)).unwrap().decision;
+    assert_eq!(decision.command, None);
+    for part in ["ends in 2h", "node drain 5 --for", "node undrain 5"] {
+        assert!(decision.says.contains(part), "{}", decision.says);
+    }
+    let extended = meta.give(&maintain(5, 60)).unwrap().decision.says;
+    assert!(!extended.contains("2h"), "{extended}");
 }
 
 #[test]

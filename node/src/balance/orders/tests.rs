@@ -569,3 +569,32 @@ fn no_replica_is_moved_beside_another_or_onto_a_full_disk() {
     picture.nodes.get_mut(&4).unwrap().unfit = "its disk is nearly full".to_owned();
     assert_eq!(why(moved(&picture, 3)), "the disk of node 4 is nearly full");
 }
+
+#[test]
+fn taking_out_the_last_node_of_a_third_zone_warns() {
+    let zoned = |zones: &str, homes: &[u64]| {
+        let mut picture = cluster(zones.len() as u64, 3);
+        for (node, zone) in picture.nodes.values_mut().zip(zones.chars()) {
+            node.labels.insert("zone".to_owned(), zone.to_string());
+        }
+        for range in picture.ranges.values_mut() {
+            (range.homes, range.leader) = (homes.to_vec(), Some(homes[0]));
+        }
+        picture
+    };
+    let says = |picture: &Picture, node, order| wish(picture, node, order).unwrap().says;
+    let warning = "Warning: afterwards, the loss of zone a would stop ranges 1 (the meta group), 2, 3, 4, 5.";
+    let mut picture = zoned("abca", &[1, 2, 3]);
+    let text = says(&picture, 3, Wish::Decommission);
+    assert!(text.contains(warning), "{text}");
+    assert!(!says(&picture, 1, Wish::Decommission).contains("Warning"));
+    put_down(&mut picture, 3);
+    assert!(says(&picture, 3, Wish::Replace).contains(warning));
+    // Two zones have no tolerance to give up.
+    assert!(!says(&zoned("aabb", &[1, 2, 3]), 1, Wish::Decommission).contains("Warning"));
+    // The meta group shrinks from five voters to three, one in each zone.
+    let mut five = zoned("abcab", &[1, 2, 3]);
+    place(&mut five, 1, &[1, 2, 3, 4, 5]);
+    let text = says(&five, 4, Wish::Decommission);
+    assert!(!text.contains("Warning"), "{text}");
+}
