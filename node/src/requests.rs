@@ -522,7 +522,8 @@ impl Shared {
         if is_news && open.moves <= MOVES_AT_ONCE_MAX {
             return self.dispatch_again(open);
         }
-        // The range has a leader and is probably frozen. If no time is left for another attempt, the client gets that reason.
+        // If no time is left for another attempt, the client gets `WrongRange`, because the range does have a leader. The
+        // answer does not show the cause: the range may be frozen or repairing its clock, or the routes may be outdated.
         if (self.now)() + 2 * backoff(open.refusals + 1) >= open.deadline {
             return self.deliver(open, Outcome::Answered(answer));
         }

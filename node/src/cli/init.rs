@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 const RETRY: Duration = Duration::from_millis(200);
 /// How long other nodes may take to say that they belong to a cluster: a first `init` does not wait for those that are not there.
 const GLANCE: Duration = Duration::from_millis(300);
-/// How long a node may take to join a cluster that another node has just founded. It tries once a second.
+/// The time that a node may take to join a cluster that another node has just founded. It tries once a second.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]

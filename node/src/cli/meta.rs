@@ -12,7 +12,7 @@ use multiraft::GroupId;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long `meta members` waits for a leader before it checks whether the group can elect one at all.
+/// The time for which `meta members` waits for a leader before it checks whether the group can elect one at all.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// How long commands that show more than the picture wait for it.
 const GLANCE: Duration = Duration::from_secs(2);
-/// How long `--wait` keeps polling while it gets only retryable errors.
+/// The time for which `--wait` keeps polling while it gets only retryable errors.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// The pause between two surveys of `--wait`.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long `--wait` keeps trying while no node answers.
+/// The time for which `--wait` keeps trying while no node answers.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]

@@ -63,7 +63,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     })
 }
 
-/// What is wrong with the nodes' clocks, in a line.
+/// Returns a line that names the nodes whose clocks are wrong or disagree, if there are any.
 fn clock_trouble(clocks: &[ClockRow]) -> Option<String> {
     let of = |verdict| clocks.iter().filter(move |clock| clock.verdict == verdict);
     let unclear: Vec<u64> = of(ClockVerdict::Unclear).map(|clock| clock.node).collect();

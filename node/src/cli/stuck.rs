@@ -7,7 +7,7 @@ use flotilla_client::Client;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How long a removed replica may take to end before it is reported.
+/// The time that a removed replica may take to end before it is reported.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

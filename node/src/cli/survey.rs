@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long `node ls` waits for an older node's meta group.
+/// The time for which `node ls` waits for an older node's meta group.
 const META_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Surveys the cluster now, and judges it.

@@ -12,7 +12,7 @@ use crate::meta::NodeState;
 /// The share of ranges, in percent, that a ready node may be unable to serve.
 const UNSERVED_PERCENT: usize = 5;
 
-/// How far a node's start has come. The conditions for readiness are stricter at first.
+/// The stage of a node's start. The conditions for readiness are stricter at first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// The first seconds, in which other nodes may still be starting. The node waits for nearly all ranges.

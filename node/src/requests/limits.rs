@@ -36,23 +36,23 @@ const _: () = assert!(SHARDS.is_power_of_two() && SHARDS <= 1 << super::open::SH
 const _: () = assert!(OPEN_PER_SHARD_MAX <= 1 << super::open::INDEX_BITS);
 const _: () = assert!(BACKOFF_MIN.as_nanos() < BACKOFF_MAX.as_nanos());
 
-/// How long a write waits for a former leader that still responds, once another node leads the group.
+/// The time that a write waits for a former leader that still responds, once another node leads the group.
 pub const DEPOSED_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a forwarded request waits before its node is pinged. Also the shortest interval between two pings.
+/// The time that a forwarded request waits before its node is pinged, and the shortest interval between two pings.
 pub const PING_AFTER: Duration = Duration::from_millis(50);
 /// A node counts as silent if no response of any kind arrives for this long after a ping.
 pub const SILENT_AFTER: Duration = Duration::from_millis(250);
 /// After this long without a response from a node, a write is sent there only after the node has confirmed that it leads.
 pub const IDLE_AFTER: Duration = Duration::from_millis(250);
-/// How long a forwarded request waits before the other replicas are asked whether they lead.
+/// The time that a forwarded request waits before the other replicas are asked whether they lead.
 pub const SEARCH_AFTER: Duration = Duration::from_millis(250);
 /// The interval between two such searches for leaders.
 pub const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of groups in one search. Further groups wait for the next search.
 pub const SEARCHES_MAX: usize = 256;
-/// How long a read waits on a silent path before it is repeated on another path to the same node.
+/// The time that a read waits on a silent path before it is repeated on another path to the same node.
 pub const REROUTE_AFTER: Duration = Duration::from_secs(1);
-/// How often one request is repeated because its path became silent.
+/// The number of times that one request may be repeated because its path became silent.
 pub const REROUTES_MAX: u8 = 2;
 /// The number of relays between a gateway and a leader. The second one serves a gateway that reaches only a replica which is
 /// itself cut from the leader.
@@ -61,7 +61,7 @@ pub const RELAYS_MAX: u8 = 2;
 pub const OTHER_RELAYS_MAX: usize = 4;
 /// The interval between pings through relays, while requests need a silent node.
 pub const RELAY_PING_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a relay is used after it has passed on the response to a ping.
+/// The time for which a relay is used after it has passed on the response to a ping.
 pub const RELAY_VALID: Duration = Duration::from_millis(400);
 /// The size from which the fence's tables drop the entries of groups that no longer exist.
 pub const GROUPS_PRUNED_FROM: usize = 1024;

@@ -56,11 +56,11 @@ pub(super) struct Open {
     pub(super) attempt: Attempt,
     /// Whether it has gone straight to a leader that a refusal named, without waiting since.
     pub(super) has_followed: bool,
-    /// How often it was repeated because its path became silent.
+    /// The number of times that the request was repeated because its path became silent.
     pub(super) reroutes: u8,
 }
 
-/// How a request was forwarded.
+/// The details of one attempt to forward a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Attempt {
     /// The relay that it was sent to, if any.

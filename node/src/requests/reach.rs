@@ -26,7 +26,7 @@ impl Path {
     }
 }
 
-/// What this node knows about its paths to other nodes.
+/// The state of this node's paths to other nodes.
 pub(super) struct Reach {
     node: NodeId,
     peers: BTreeMap<NodeId, Peer>,

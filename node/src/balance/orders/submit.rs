@@ -8,8 +8,8 @@ use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Command, Ending, Failed, NodeState, Refused};
 use multiraft::NodeId;
 
-/// How often an order is checked before it fails. An attempt is repeated only if a conflicting change has been
-/// applied, so this many simultaneous orders all get an answer. Waiting between attempts would not help.
+/// The number of times that an order is checked before it fails. An attempt is repeated only after a conflicting
+/// change, so this many simultaneous orders all get an answer. Waiting between attempts would not help.
 const ATTEMPTS_MAX: usize = 200;
 
 /// The connection to the meta group.
