@@ -24,6 +24,10 @@ pub use crate::options::fuzzing::{config, config_seeds};
 pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};
 pub use crate::split::fuzzing::{split, split_seeds};
 
+/// The decoders of the JSON files that `flotilla debug recover` reads. The private module of that command implements them.
+#[derive(Debug)]
+pub struct RecoveryFiles;
+
 /// A command of the log.
 pub fn command(data: &[u8]) -> bool {
     let Ok(command) = Command::decode(data) else {

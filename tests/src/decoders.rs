@@ -2,6 +2,7 @@
 //! `tests/fuzz`, the replay of their corpus and the property tests run. None may panic, whatever the bytes; none may
 //! reserve more memory than its input justifies.
 
+use flotilla::fuzzing::RecoveryFiles;
 use flotilla_client::fuzzing as client;
 use std::path::PathBuf;
 use store_redb::fuzzing as store;
@@ -82,6 +83,11 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::health_facts,
         flotilla::fuzzing::health_facts_seeds,
     ),
+    target("recovery_info", RecoveryFiles::info, RecoveryFiles::info_seeds),
+    Target {
+        bounded: false, // a short plan may ask for many log entries, up to a fixed limit
+        ..target("recovery_plan", RecoveryFiles::plan, RecoveryFiles::plan_seeds)
+    },
     target(
         "forwarded",
         flotilla::fuzzing::forwarded,

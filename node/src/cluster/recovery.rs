@@ -14,6 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const LOST_LABEL: &str = "declared-lost-by";
 const LOST_LABEL_VALUE: &str = "debug-recover";
 
+/// The most blocks of ids that the meta group skips for one recovery. Each block takes an entry in its log.
+const SKIPPED_BLOCKS_MAX: u64 = 1 << 20;
+
+/// Returns the number of grants that take the meta group's next id from `from` to at least `to`, or `None` if they are too many.
+pub(crate) fn blocks_between(from: u64, to: u64) -> Option<u64> {
+    let blocks = to.saturating_sub(from).div_ceil(GRANT_IDS_MAX);
+    (blocks <= SKIPPED_BLOCKS_MAX).then_some(blocks)
+}
+
 /// The work that a recovery leaves to the running node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unfinished {
@@ -56,7 +65,8 @@ pub(crate) async fn finish(client: &MetaClient, notes: &ClusterFile, node: NodeI
         return Ok(());
     };
     let mut next_id = client.overview(0).await?.summary.next_id;
-    while next_id < work.next_id {
+    // Only an edited plan has ids that are too far away to skip, and ordinary grants never get that far.
+    while blocks_between(next_id, work.next_id).is_some_and(|blocks| blocks > 0) {
         next_id = client.grant(node, GRANT_IDS_MAX).await?.end;
     }
     for operation in client.operations().await? {

@@ -26,15 +26,21 @@ use super::{LogDirectory, open};
 use crate::cli::output::{self, Format, KeyFormat};
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
+use check::Document;
 use clap::{Args, Subcommand};
 use info::Info;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use plan::Plan;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 mod apply;
 mod change;
+mod check;
+#[cfg(feature = "fuzzing")]
+mod fuzzing;
 mod info;
 mod plan;
 mod planner;
@@ -42,9 +48,13 @@ mod render;
 mod replay;
 mod span;
 mod survey;
+mod unused;
 
 const INFO: &str = "RecoveryInfo";
 const PLAN: &str = "RecoveryPlan";
+
+/// The size of the largest file that is read. A replica takes less than a kilobyte unless its keys are long.
+const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RecoverCommand {
@@ -106,14 +116,32 @@ pub(super) fn run(command: &RecoverCommand, output: Format) -> Result<(), Failur
             let infos = arguments.files.iter().map(|file| read(INFO, file));
             let infos = infos.collect::<Result<Vec<Info>, Failure>>()?;
             let lost = arguments.lost.as_ref().map(|lost| lost.iter().copied().collect());
-            let plan = planner::plan(&infos, lost, arguments.drop_merged)?;
-            output::print(&match output {
-                Format::Json => write(PLAN, &plan),
-                _ => render::plan(&plan, arguments.key_format),
-            });
+            let plan = checked_plan(&infos, lost, arguments.drop_merged)?;
+            if output == Format::Json {
+                output::print(&write(PLAN, &plan));
+                warn(&plan, arguments.key_format);
+            } else {
+                output::print(&render::plan(&plan, arguments.key_format));
+            }
             Ok(())
         }
         RecoverCommand::Apply(arguments) => apply::run(arguments, output),
+    }
+}
+
+/// Makes a plan, and rejects it if `apply` would. Files that are each valid can still contradict each other.
+fn checked_plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: bool) -> Result<Plan, Failure> {
+    let plan = planner::plan(infos, lost, drop_merged)?;
+    plan.check().map_err(|why| {
+        Failure::new(Code::Usage, format!("the files give no valid plan: {why}")).hint("collect them again")
+    })?;
+    Ok(plan)
+}
+
+/// Prints the plan's warnings on stderr.
+fn warn(plan: &Plan, keys: KeyFormat) {
+    for warning in render::warnings(plan, keys) {
+        output::remark(&warning);
     }
 }
 
@@ -132,27 +160,47 @@ fn write(kind: &str, what: &impl Serialize) -> String {
     text.to_string()
 }
 
-fn read<T: DeserializeOwned>(kind: &str, path: &Path) -> Result<T, Failure> {
+fn read<T: Document>(kind: &str, path: &Path) -> Result<T, Failure> {
     let at = path.display();
-    let text = std::fs::read(path).map_err(|error| {
-        let message = format!("cannot read {at}: {error}");
-        Failure::new(Code::NotFound, message)
-    })?;
+    let text = read_at_most(path, FILE_BYTES_MAX)
+        .map_err(|error| Failure::new(Code::NotFound, format!("cannot read {at}: {error}")))?;
     let made_by = match kind {
         PLAN => "`flotilla debug recover plan -o json`",
         _ => "`flotilla debug recover collect`",
     };
-    let wrong = |why: String| {
+    let text = text.ok_or_else(|| format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20));
+    text.and_then(|text| parse(kind, &text)).map_err(|why| {
         let message = format!("{at} is not what {made_by} prints: {why}");
         Failure::new(Code::Usage, message).hint("name that file, or make it anew")
-    };
-    let text: Value = serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
-    match text["kind"].as_str() {
-        Some(found) if found == kind => {
-            serde_json::from_value(text).map_err(|error| wrong(error.to_string()))
-        }
-        found => Err(wrong(format!("it is of kind {}", found.unwrap_or("nothing")))),
+    })
+}
+
+/// Returns the contents of a file or a pipe, or `None` if they are longer than `most` bytes.
+fn read_at_most(path: &Path, most: u64) -> std::io::Result<Option<Vec<u8>>> {
+    let (file, mut text) = (File::open(path)?, Vec::new());
+    if file.metadata()?.len() > most {
+        return Ok(None);
     }
+    file.take(most + 1).read_to_end(&mut text)?;
+    Ok((text.len() as u64 <= most).then_some(text))
+}
+
+/// Decodes and checks a document of this kind. The error says what is wrong with it.
+fn parse<T: Document>(kind: &str, text: &[u8]) -> Result<T, String> {
+    #[derive(Deserialize)]
+    struct Header {
+        kind: Option<String>,
+    }
+    let header: Header = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+    if header.kind.as_deref() != Some(kind) {
+        return Err(format!(
+            "it is of kind {}",
+            header.kind.as_deref().unwrap_or("nothing")
+        ));
+    }
+    let document: T = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+    document.check()?;
+    Ok(document)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::{apply, connection, items, join, lose, order, plan, running, verdicts
 use bytes::Bytes;
 use flotilla::descriptor::RangeDescriptor;
 use flotilla::kv::Slice;
+use flotilla::kv::clock_repair::Repair;
 use flotilla::kv::split::Totals;
 use flotilla::merge::Merge;
 use flotilla::meta::encoding::Described;
@@ -12,6 +13,7 @@ use flotilla_tests::cluster::{Cluster, ask, wait_until};
 use multiraft::{Entry, EntryId, GroupId, GroupWrite, Life, LogBatch, Payload, Stamp, WriteId};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 use store_redb::{Files, Offline};
 
 /// The first keys of ranges 3 to 6. Range 2 begins the key space.
@@ -163,7 +165,26 @@ fn gone_ranges_and_a_gone_meta_group_are_replaced_and_a_second_recovery_works() 
 #[test]
 fn an_outdated_replica_serves_the_keys_of_its_lost_children_around_one_that_is_left() {
     let mut cluster = start(5);
+    // The replica stops during a clock repair, which rewrites one of these values in each step.
+    let (large, mut client) = (["t2", "t3", "t4"], connection(running(&cluster)));
+    for key in large {
+        let set = redis::cmd("SETEX")
+            .arg(key)
+            .arg(3600)
+            .arg(vec![b'x'; 1 << 20])
+            .query::<()>(&mut client);
+        set.expect("the key is written");
+    }
+    // Node 3 has received the whole log once it leads the range.
+    order(&cluster, "range transfer-leader 6 --to 3 --wait");
     cluster.nodes[2].stop();
+    let time = SystemTime::UNIX_EPOCH
+        .elapsed()
+        .expect("it is after 1970")
+        .as_millis() as u64;
+    append_on(&cluster, 3, 6, Stamp(time), |_| {
+        Repair { shift_ms: 1, time }.encode()
+    });
     for key in ["v", "x", "x0", "x2", "x3", "x4", "x5", "x6", "x7", "x8", "y", "z"] {
         order(&cluster, &format!("range split --at {key}"));
     }
@@ -185,6 +206,10 @@ fn an_outdated_replica_serves_the_keys_of_its_lost_children_around_one_that_is_l
     cluster.nodes[2].spawn();
     cluster.wait_ready();
     check(&cluster, expected);
+    let deleted = redis::cmd("DEL")
+        .arg(&large)
+        .query::<usize>(&mut connection(running(&cluster)));
+    assert_eq!(deleted.expect("DEL works"), large.len());
     assert_heals(&mut cluster);
 }
 
@@ -205,7 +230,17 @@ fn a_merge_that_only_lost_nodes_carried_out_is_undone() {
 
 /// Appends a command to a range's log on stopped node 1, as a leader does just before it crashes.
 fn append(cluster: &Cluster, range: u64, command: impl Fn(&BTreeMap<u64, RangeDescriptor>) -> Bytes) {
-    let files = Files::in_directory(&cluster.dir.path().join("data-1"));
+    append_on(cluster, 1, range, Stamp(0), command);
+}
+
+fn append_on(
+    cluster: &Cluster,
+    node: usize,
+    range: u64,
+    stamp: Stamp,
+    command: impl Fn(&BTreeMap<u64, RangeDescriptor>) -> Bytes,
+) {
+    let files = Files::in_directory(&cluster.dir.path().join(format!("data-{node}")));
     let offline = Offline::open_to_amend(&files).expect("the node is stopped");
     let ranges = offline.groups().iter();
     let ranges =
@@ -214,7 +249,7 @@ fn append(cluster: &Cluster, range: u64, command: impl Fn(&BTreeMap<u64, RangeDe
         .groups()
         .iter()
         .find(|found| found.group == GroupId(range));
-    let found = found.expect("node 1 has every range");
+    let found = found.expect("the node has every range");
     let last = found
         .restored
         .entries
@@ -222,7 +257,7 @@ fn append(cluster: &Cluster, range: u64, command: impl Fn(&BTreeMap<u64, RangeDe
         .map_or(found.restored.truncated, |entry| entry.id);
     let entry = Entry {
         id: EntryId::new(last.term.0, last.index.0 + 1),
-        payload: Payload::Command(Stamp(0), command(&ranges.collect())),
+        payload: Payload::Command(stamp, command(&ranges.collect())),
     };
     let write = GroupWrite {
         group: found.group,

@@ -1,13 +1,13 @@
 //! `flotilla debug recover apply`: checks that a plan fits a stopped node, and writes it to `cluster.json` and then to the log.
 
-use super::change::{Changes, Stored, changes, is_changed, meta_descriptor};
+use super::change::{Changes, Stored, changes, does_not_fit, is_changed, meta_descriptor};
 use super::info::{merge_rows, meta_rows};
 use super::plan::{NewMeta, Plan, Seen};
-use super::{ApplyArguments, PLAN, read, render};
+use super::{ApplyArguments, PLAN, read, render, warn};
 use crate::cli::debug::{failure, open, open_cluster_file};
-use crate::cli::output::{self, Format};
+use crate::cli::output::{self, Format, KeyFormat};
 use crate::cluster::cluster_file::ClusterFile;
-use crate::cluster::recovery::{Unfinished, take_out};
+use crate::cluster::recovery::{Unfinished, blocks_between, take_out};
 use crate::exit::{Code, Failure};
 use crate::meta::command::PLACEMENT_RULES;
 use crate::meta::encoding::Described;
@@ -27,7 +27,9 @@ pub(super) fn run(arguments: &ApplyArguments, format: Format) -> Result<(), Fail
     if !is_done && !is_unchanged {
         return Err(is_changed(node));
     }
+    let blocks = skipped_blocks(&plan, &offline)?;
     output::print(&render::changes(&preview.list, &plan, format));
+    warn(&plan, KeyFormat::default());
     if !arguments.yes {
         let message = format!("--yes is missing, so nothing was changed on node {}", node.0);
         return Err(Failure::new(Code::Usage, message).hint(
@@ -44,7 +46,7 @@ pub(super) fn run(arguments: &ApplyArguments, format: Format) -> Result<(), Fail
     // A node that has run since the recovery may know a newer descriptor.
     notes.begin_recovery(work, meta_descriptor(&plan).filter(|_| is_unchanged).as_ref())?;
     if !is_done {
-        let commands = meta_commands(&plan, &offline, &notes)?;
+        let commands = meta_commands(&plan, node, &notes, blocks);
         let batch = find_changes(&plan, &offline, &commands)?.batch;
         offline.amend(&batch).map_err(|error| match error {
             AmendError::Open(error) => failure(error),
@@ -105,16 +107,34 @@ fn find_changes(plan: &Plan, offline: &Offline, meta_commands: &[Command]) -> Re
         node: offline.identity().node,
         groups: offline.groups(),
         tombstones: offline.tombstones(),
-        merge_rows: &|group| merge_rows(offline, group),
+        merge_rows: &|found| merge_rows(offline, found),
     };
     changes(plan, &stored, meta_commands)
 }
 
+/// Returns the number of blocks of ids that this node's replica of the meta group must skip if the group continues with it.
+fn skipped_blocks(plan: &Plan, offline: &Offline) -> Result<u64, Failure> {
+    let is_here =
+        meta_descriptor(plan).is_some_and(|meta| meta.replica_on(offline.identity().node).is_some());
+    let found = offline.groups().iter().find(|found| found.group == GroupId::META);
+    let Some(found) = found.filter(|_| is_here && plan.new_meta.is_none()) else {
+        return Ok(0);
+    };
+    let next_id = meta::contents(&meta_rows(offline, &found.restored)?).next_id;
+    let blocks = blocks_between(next_id, plan.next_id).ok_or_else(|| {
+        let why = format!(
+            "its next id {} is too far above the group's next id {next_id}",
+            plan.next_id
+        );
+        does_not_fit(GroupId::META, &why)
+    })?;
+    Ok(blocks.max(1))
+}
+
 /// Returns the commands for the meta group's log if the group continues on this node, or is created here.
-fn meta_commands(plan: &Plan, offline: &Offline, notes: &ClusterFile) -> Result<Vec<Command>, Failure> {
-    let node = offline.identity().node;
+fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) -> Vec<Command> {
     let Some(descriptor) = meta_descriptor(plan).filter(|meta| meta.replica_on(node).is_some()) else {
-        return Ok(Vec::new());
+        return Vec::new();
     };
     let mut commands = Vec::new();
     if let Some(new) = &plan.new_meta {
@@ -130,14 +150,8 @@ fn meta_commands(plan: &Plan, offline: &Offline, notes: &ClusterFile) -> Result<
                 .collect(),
             ranges: vec![Described(descriptor)],
         });
-    } else if let Some(found) = offline.groups().iter().find(|found| found.group == GroupId::META) {
+    } else {
         // The group may have forgotten grants, so it must skip these ids before it serves any request.
-        let next_id = meta::contents(&meta_rows(offline, &found.restored)?).next_id;
-        let blocks = plan
-            .next_id
-            .saturating_sub(next_id)
-            .div_ceil(GRANT_IDS_MAX)
-            .max(1);
         let count = GRANT_IDS_MAX;
         commands.extend((0..blocks).map(|_| Command::Grant { node, count }));
     }
@@ -145,7 +159,7 @@ fn meta_commands(plan: &Plan, offline: &Offline, notes: &ClusterFile) -> Result<
         commands.extend(plan.new_meta.iter().flat_map(restore));
         commands.extend(plan.lost.iter().map(|lost| take_out(NodeId(*lost))));
     }
-    Ok(commands)
+    commands
 }
 
 /// Returns the commands that give a new meta group the rules, labels and former nodes of the old one.

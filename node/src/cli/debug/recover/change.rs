@@ -1,8 +1,9 @@
 //! Turns a plan into the births, entries and tombstones for one node's log. Pure. `recover.rs` explains why they are safe.
 
+use super::check::GENERATIONS_BEHIND_MAX;
 use super::info::Parent;
 use super::plan::{Host, Item, Plan, Survivor, TERMS};
-use super::replay::{MergeRows, Replay, has_state, in_force, last};
+use super::replay::{MergeRows, Replay, has_state, in_force, last, repair_step};
 use super::span::{Key, Range};
 use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
@@ -27,7 +28,7 @@ pub(super) struct Stored<'a> {
     pub(super) node: NodeId,
     pub(super) groups: &'a [RestoredGroup],
     pub(super) tombstones: BTreeMap<GroupId, ReplicaId>,
-    pub(super) merge_rows: &'a dyn Fn(GroupId) -> Result<MergeRows, Failure>,
+    pub(super) merge_rows: &'a dyn Fn(&RestoredGroup) -> Result<MergeRows, Failure>,
 }
 
 /// The changes on one node.
@@ -72,6 +73,7 @@ pub(super) fn changes(
         stored,
         meta_commands,
         changes: Changes::default(),
+        behind: 0,
     };
     for item in &plan.items {
         writer.item(item)?;
@@ -84,6 +86,14 @@ pub(super) fn is_changed(node: NodeId) -> Failure {
     let message = format!("node {} has run since the plan was made", node.0);
     Failure::new(Code::Conflict, message).hint(
         "stop all nodes, and start again with `flotilla debug recover collect` on each. A new plan keeps what was already applied",
+    )
+}
+
+/// Returns the error for a plan that asks for an impossible change of a replica.
+pub(super) fn does_not_fit(group: GroupId, why: &str) -> Failure {
+    let message = format!("the plan does not fit range {} on this node: {why}", group.0);
+    Failure::new(Code::Conflict, message).hint(
+        "the plan was edited, or the node has run since it was made. Stop all nodes, and start again with `flotilla debug recover collect`",
     )
 }
 
@@ -109,6 +119,8 @@ struct Writer<'a> {
     stored: &'a Stored<'a>,
     meta_commands: &'a [Command],
     changes: Changes,
+    /// The generations that the replicas so far have made up for.
+    behind: u64,
 }
 
 impl<'a> Writer<'a> {
@@ -181,8 +193,34 @@ impl<'a> Writer<'a> {
         });
     }
 
+    /// Counts generations that a replica makes up for, and fails before their entries would take too much memory.
+    fn count_behind(&mut self, group: GroupId, behind: u64) -> Result<(), Failure> {
+        self.behind = self.behind.saturating_add(behind);
+        if self.behind > GENERATIONS_BEHIND_MAX {
+            let why = format!(
+                "it raises the node's ranges by more than {GENERATIONS_BEHIND_MAX} generations in total"
+            );
+            return Err(does_not_fit(group, &why));
+        }
+        Ok(())
+    }
+
     fn tail(&self, found: &RestoredGroup, first: Index, term: u64) -> Result<Tail, Failure> {
-        let rows = (self.stored.merge_rows)(found.group)?;
+        let (restored, end) = (&found.restored, last(&found.restored));
+        if first <= restored.commit || first > end.index.next() {
+            let (commit, end) = (restored.commit.0, end.index.0);
+            let why = format!(
+                "it writes from entry {} on, but the log is committed up to {commit} and ends at {end}",
+                first.0
+            );
+            return Err(does_not_fit(found.group, &why));
+        }
+        let known = restored.hard_state.term.max(end.term).0;
+        if term <= known {
+            let why = format!("its term {term} is not above the replica's term {known}");
+            return Err(does_not_fit(found.group, &why));
+        }
+        let rows = (self.stored.merge_rows)(found)?;
         Ok(Tail {
             replay: Replay::of(found, rows, first)?,
             replica: found.replica,
@@ -216,6 +254,7 @@ impl<'a> Writer<'a> {
         if is_done {
             return Ok(());
         }
+        self.count_behind(group, survivor.behind)?;
         let mut tail = self.tail(found, first, survivor.term)?;
         if group == GroupId::META {
             self.meta_commands
@@ -235,7 +274,11 @@ impl<'a> Writer<'a> {
     fn create_unborn(&mut self, group: GroupId, parent: Parent) -> Result<RestoredGroup, Failure> {
         let (node, id) = (self.stored.node, GroupId(parent.id));
         let found = self.with_state(id).ok_or_else(|| is_changed(node))?;
-        let replay = Replay::of(found, (self.stored.merge_rows)(id)?, Index(parent.index).next())?;
+        let replay = Replay::of(
+            found,
+            (self.stored.merge_rows)(found)?,
+            Index(parent.index).next(),
+        )?;
         self.create_child(&replay, group).ok_or_else(|| is_changed(node))
     }
 
@@ -293,6 +336,7 @@ impl<'a> Writer<'a> {
             group: *group,
         });
         for parts in parts.collect::<Vec<_>>().rchunks(PARTS_MAX) {
+            tail.finish_repair();
             let (generation, before) = (tail.replay.range.generation, tail.replay.children.len());
             let parts = parts.to_vec();
             tail.command(Split { generation, parts }.encode());
@@ -314,6 +358,7 @@ impl<'a> Writer<'a> {
                 .ok_or_else(|| is_changed(node))?;
             let mut own = self.tail(&child, SplitChild::BASE.index.next(), host.term)?;
             let behind = range.generation.saturating_sub(own.replay.range.generation);
+            self.count_behind(child.group, behind)?;
             own.members(&child.restored.membership, behind.max(1));
             own.commit_all();
             self.changes.batch.writes.push(own.write(child.replica));
@@ -338,6 +383,9 @@ impl<'a> Writer<'a> {
         );
         if is_done || host.source.is_some() {
             return Ok(());
+        }
+        if group != GroupId::META && self.found(group).is_some() {
+            return Err(does_not_fit(group, "it creates the range, which exists already"));
         }
         let membership = alone(host.replica, host.node);
         let created = self.birth(Birth {
@@ -456,6 +504,13 @@ impl Tail {
 
     fn commit_all(&mut self) {
         self.commit = self.entries.last().map_or(self.commit, |entry| entry.id.index);
+    }
+
+    /// Completes a repair of the range's clock, because the range would reject a split until then.
+    fn finish_repair(&mut self) {
+        while self.replay.repairs.is_unfinished() {
+            self.command(repair_step());
+        }
     }
 
     /// Gives up the merges that the range is part of. No process is left that would finish them.

@@ -1,11 +1,11 @@
 //! The output of `collect`: each replica of a stopped node as it would be once its whole log is applied. This file only reads.
 
-use super::replay::{MergeRows, Replay, has_state, in_force, last, unapplied};
+use super::replay::{MergeRows, Replay, has_state, in_force, last, needs_data, unapplied};
 use super::span::Range;
 use crate::cli::debug::failure;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::Failure;
-use crate::merge::steps::{BEHIND, FROZEN, absorbed, incoming};
+use crate::merge::steps::{FROZEN, absorbed, incoming};
 use crate::meta::{self, NodeState, Settings};
 use crate::options::values::hex;
 use crate::split::NewRange;
@@ -17,6 +17,9 @@ use store_redb::Offline;
 
 /// The row by which a replica knows that it is barred (`apply/audits.rs`).
 const BARRED: &[u8] = &[0x00, 0x02];
+
+/// The first row behind those that a group keeps for itself.
+const OWN_ROWS_END: &[u8] = &[0x01];
 
 /// A node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,7 +226,7 @@ impl Replica {
         if !item.has_state {
             return Ok(item);
         }
-        let replay = Replay::of(found, merge_rows(offline, found.group)?, Index(u64::MAX))?;
+        let replay = Replay::of(found, merge_rows(offline, found)?, Index(u64::MAX))?;
         let children = replay
             .children
             .iter()
@@ -291,9 +294,27 @@ impl MetaState {
     }
 }
 
-/// Reads the rows in which a range records its merges, as of the last checkpoint.
-pub(super) fn merge_rows(offline: &Offline, group: GroupId) -> Result<MergeRows, Failure> {
-    offline.rows(group, (FROZEN, Some(BEHIND))).map_err(failure)
+/// Reads the rows that the replay of a range needs, as of the last checkpoint.
+pub(super) fn merge_rows(offline: &Offline, found: &RestoredGroup) -> Result<MergeRows, Failure> {
+    let rows = offline
+        .rows(found.group, (FROZEN, Some(OWN_ROWS_END)))
+        .map_err(failure)?;
+    match needs_data(found, &rows) {
+        true => all_rows(offline, found),
+        false => Ok(rows),
+    }
+}
+
+/// Reads all rows of a range. A range that was split off after the last checkpoint gets them from its parent's log.
+fn all_rows(offline: &Offline, found: &RestoredGroup) -> Result<MergeRows, Failure> {
+    let is_parent = |parent: &&RestoredGroup| found.after == Some(parent.group) && has_state(parent);
+    if let Some(parent) = offline.groups().iter().find(is_parent) {
+        let mut replay = Replay::with_data(parent, all_rows(offline, parent)?)?;
+        if let Some(rows) = replay.child_rows.remove(&found.group) {
+            return Ok(rows);
+        }
+    }
+    offline.rows(found.group, (&[], None)).map_err(failure)
 }
 
 /// Returns the rows of the meta group once its whole log is applied.

@@ -25,7 +25,7 @@ pub(super) struct Plan {
     pub(super) lost: BTreeSet<u64>,
     /// The remaining nodes, as they were when the plan was made.
     pub(super) nodes: Vec<Seen>,
-    /// Keys of which no copy is left. Each span gets an empty range. `None` if some nodes have no file and are not lost.
+    /// Keys of which no usable copy is left. Each span gets an empty range. `None` if some nodes have no file and are not lost.
     pub(super) gaps: Option<Vec<Span>>,
     pub(super) items: Vec<Item>,
     /// Every span that has lost data or may have, in key order.
@@ -40,6 +40,38 @@ pub(super) struct Plan {
     /// Some files were collected by an older version, so the plan lacks the map and the state of merges.
     #[serde(default)]
     pub(super) has_old_files: bool,
+    /// Copies of lost keys on remaining nodes that the recovery cannot use, and therefore deletes or overwrites.
+    #[serde(default)]
+    pub(super) unused_copies: Vec<UnusedCopy>,
+    /// No file has a replica of the meta group that is certain to be current, so ranges and nodes may exist that the plan does not know.
+    #[serde(default)]
+    pub(super) may_miss_ranges: bool,
+}
+
+/// Keys that a replica holds, and that the recovery takes from an older copy or not at all.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UnusedCopy {
+    #[serde(flatten)]
+    pub(super) span: Span,
+    pub(super) node: u64,
+    pub(super) range: u64,
+    pub(super) reason: Obstacle,
+}
+
+/// The reason why a replica's data cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Obstacle {
+    /// Its state differed from that of the other replicas.
+    Barred,
+    /// Its log removes it from its range, so the next start deletes it before it reaches any entry of the recovery.
+    Removed,
+    /// Its range was merged away.
+    MergedAway,
+    /// Its log has a split or a merge that the recovery cannot complete.
+    Unfinished,
+    /// Its range is deleted or continues with another replica, and a split cannot move the first key to a new range.
+    Outdated,
 }
 
 /// The identity and state of a node's store.
@@ -154,11 +186,12 @@ pub(super) struct Loss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Missing {
-    /// No copy is left.
+    /// No usable copy is left. [`Plan::unused_copies`] lists the others.
     Everything,
     /// The remaining copy is from before a split, a merge or a change of replicas, so all later writes are missing.
     LaterWrites,
-    /// The lost nodes were a majority, so they may have acknowledged writes that the remaining copy lacks.
+    /// The lost nodes were a majority, so they may have acknowledged writes that the remaining copy lacks. These are all writes since
+    /// its node was last in step with them, which may be long ago.
     LastWrites,
 }
 

@@ -13,6 +13,7 @@ use super::info::{Absorb, Info, Replica, Unborn};
 use super::plan::{Host, IDS_PER_RANGE, Item, Loss, Missing, NewMeta, Plan, Seen, TERMS, Verdict};
 use super::span::{Key, Range, Span};
 use super::survey::Survey;
+use super::unused;
 use crate::exit::{Code, Failure};
 use crate::meta::Settings;
 use crate::meta::limits::GRANT_IDS_MAX;
@@ -62,6 +63,7 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
     }
     planner.mark_undone_merges();
     let losses = planner.losses(&history);
+    let unused_copies = unused::copies(&survey, &planner.items, &losses);
     let new_meta = planner.replace_meta();
     planner.raise_generations(&history);
     let nodes = infos.iter().map(|info| Seen {
@@ -84,6 +86,8 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
         },
         new_meta,
         has_old_files: !survey.is_detailed,
+        unused_copies,
+        may_miss_ranges: !survey.has_current_map(),
         items: planner.items.into_values().collect(),
     })
 }
@@ -331,8 +335,14 @@ impl<'a> Planner<'a> {
         let survey = self.survey;
         let sources = survey.all().filter(|(node, found)| {
             let survivor = self.items.get(&found.id).and_then(|item| item.survivor.as_ref());
+            // A source commits its whole log, so each split in it must be one that takes effect anyway.
+            let takes_effect = |unborn: &Unborn| {
+                let child = self.items.get(&unborn.id).and_then(|item| item.survivor.as_ref());
+                let is_needed = child.is_some_and(|child| child.node == *node && child.parent.is_some());
+                unborn.members.is_some() && (unborn.index <= found.commit || is_needed)
+            };
             let is_settled = found.parent.is_none()
-                && found.unborn.is_empty()
+                && found.unborn.iter().all(takes_effect)
                 && found.absorbs.iter().all(|absorb| absorb.index <= found.commit);
             match survivor.filter(|survivor| survivor.node == *node) {
                 Some(survivor) => survivor.cut.is_none(),
@@ -667,7 +677,7 @@ impl History {
             .values()
             .filter_map(|item| Some((item.host?.node, item.host?.source?)));
         let leftovers = sources
-            .filter(|(_, id)| planner.items[id].is_deleted)
+            .filter(|(_, id)| planner.items.get(id).is_some_and(|item| item.is_deleted))
             .filter_map(|(node, id)| {
                 let mut range = survey
                     .replicas(id)

@@ -1,12 +1,13 @@
 //! Formats a plan, and the changes on one node, for the operator.
 
 use super::change::{Change, Effect};
-use super::plan::{Item, Loss, Missing, Plan, Verdict};
+use super::plan::{Item, Loss, Missing, Obstacle, Plan, UnusedCopy, Verdict};
 use super::span::Span;
 use crate::cli::cluster::bound;
 use crate::cli::output::{Align, Format, KeyFormat, json_list, table};
 use multiraft::GroupId;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Returns the table of ranges, followed by the lost data and the other consequences in words.
 pub(super) fn plan(plan: &Plan, keys: KeyFormat) -> String {
@@ -22,9 +23,10 @@ pub(super) fn plan(plan: &Plan, keys: KeyFormat) -> String {
     ];
     let rows = plan.items.iter().map(|item| row(plan, item, keys)).collect();
     let mut text = vec![table(&columns, rows), String::new()];
-    text.extend(plan.losses.iter().map(|loss| describe_loss(loss, keys)));
+    text.extend(plan.losses.iter().map(|loss| describe_loss(plan, loss, keys)));
     text.extend(range_remarks(plan));
     text.extend(cluster_remarks(plan));
+    text.extend(warnings(plan, keys));
     text.join("\n")
 }
 
@@ -58,7 +60,7 @@ fn row(plan: &Plan, item: &Item, keys: KeyFormat) -> Vec<String> {
     let misses = match (loss.map(|loss| loss.missing), survivor) {
         (Some(Missing::Everything), _) => "everything",
         (Some(Missing::LaterWrites), _) => "all later writes",
-        (_, Some(survivor)) if survivor.may_miss_writes => "the last writes",
+        (_, Some(survivor)) if survivor.may_miss_writes => "unreceived writes",
         (_, Some(_)) => "nothing",
         (_, None) => "",
     };
@@ -78,27 +80,93 @@ fn row(plan: &Plan, item: &Item, keys: KeyFormat) -> Vec<String> {
     ]
 }
 
-fn describe_loss(loss: &Loss, keys: KeyFormat) -> String {
-    let (Span { start, end }, id) = (&loss.span, loss.range);
-    let end = end.as_ref().map(|end| format!(" to `{}`", keys.show(&end.0)));
-    let span = format!(
-        "Keys from `{}`{}",
+/// Returns the bounds of a span, to follow the word "keys".
+fn describe_span(Span { start, end }: &Span, keys: KeyFormat) -> String {
+    let end = end.as_ref().map(|end| format!("to `{}`", keys.show(&end.0)));
+    format!(
+        "from `{}` {}",
         keys.show(&start.0),
-        end.as_deref().unwrap_or(" on")
-    );
+        end.as_deref().unwrap_or("on")
+    )
+}
+
+fn describe_loss(plan: &Plan, loss: &Loss, keys: KeyFormat) -> String {
+    let (span, id) = (describe_span(&loss.span, keys), loss.range);
     match loss.missing {
         Missing::Everything => {
+            let why = match plan
+                .unused_copies
+                .iter()
+                .any(|copy| copy.span.overlaps(&loss.span))
+            {
+                true => {
+                    "a copy of all or some of them is left, but the recovery cannot use it (see the warning below)"
+                }
+                false => "no copy is left",
+            };
             format!(
-                "{span} are lost: no copy is left. The empty range {id} takes their place. Restore them from a backup."
+                "Keys {span} are lost: {why}. The empty range {id} takes their place. Restore them from a backup."
             )
         }
         Missing::LaterWrites => {
-            format!("{span} go back to an outdated copy, in range {id}: all writes since that copy are lost.")
+            format!(
+                "Keys {span} go back to an outdated copy, in range {id}: all writes since that copy are lost."
+            )
         }
-        Missing::LastWrites => {
-            format!("{span}, in range {id}, may miss the last writes, which only lost nodes had.")
-        }
+        Missing::LastWrites => format!(
+            "Keys {span}, in range {id}, miss every write that the surviving replica has not received. If its node was down or behind \
+             before the loss, all writes of that time are lost."
+        ),
     }
+}
+
+/// Returns the risks that an operator can still avoid before applying the plan.
+pub(super) fn warnings(plan: &Plan, keys: KeyFormat) -> Vec<String> {
+    let mut text: Vec<String> = plan
+        .unused_copies
+        .iter()
+        .map(|copy| describe_copy(copy, keys))
+        .collect();
+    if !text.is_empty() {
+        let nodes: BTreeSet<u64> = plan.unused_copies.iter().map(|copy| copy.node).collect();
+        text.push(format!(
+            "To keep that data, copy the data directories of these nodes before you apply the plan: {}.",
+            listed(nodes)
+        ));
+    }
+    // A replica that has every committed entry knows its range's current members, and the planner has checked their nodes.
+    let may_be_outdated = |item: &&Item| {
+        item.survivor
+            .as_ref()
+            .is_some_and(|survivor| survivor.may_miss_writes)
+    };
+    let doubtful = listed(plan.items.iter().filter(may_be_outdated).map(|item| item.id));
+    if plan.gaps.is_none() && plan.may_miss_ranges && !doubtful.is_empty() {
+        text.push(format!(
+            "Warning: these ranges may continue with an outdated replica: {doubtful}. No file has a replica of the meta group that is \
+             certain to be current, so the plan cannot see whether their keys have moved to a node without a file. If they have, two \
+             ranges would serve the same keys, and the old data could replace the current data. Collect on all remaining nodes, or at \
+             least on a majority of the meta group's voters, and plan again."
+        ));
+    }
+    text
+}
+
+fn describe_copy(copy: &UnusedCopy, keys: KeyFormat) -> String {
+    let why = match copy.reason {
+        Obstacle::Barred => "is barred, so its data may be wrong",
+        Obstacle::Removed => "was removed from its range",
+        Obstacle::MergedAway => "belongs to a range that was merged away",
+        Obstacle::Unfinished => "is outdated and has an unfinished split or merge",
+        Obstacle::Outdated => "is outdated, and a split cannot move its first key to a new range",
+    };
+    format!(
+        "Warning: the recovery deletes a copy of the keys {} that may have data which no other copy has. That copy is the replica of \
+         range {} on node {}, which {why}.",
+        describe_span(&copy.span, keys),
+        copy.range,
+        copy.node
+    )
 }
 
 fn listed(ids: impl IntoIterator<Item = u64>) -> String {
@@ -141,8 +209,10 @@ fn cluster_remarks(plan: &Plan) -> Vec<String> {
     let (mut text, lost) = (Vec::new(), listed(plan.lost.iter().copied()));
     if let Some(new) = &plan.new_meta {
         let why = match new.revived.is_empty() {
-            true => "no replica of it is left. Check `flotilla balance rules` and the labels of the nodes"
-                .to_owned(),
+            true => {
+                "no usable replica of it is left. Check `flotilla balance rules` and the labels of the nodes"
+                    .to_owned()
+            }
             false => format!(
                 "the old one would delete the last copy of ranges that it knows as merged ({})",
                 listed(new.revived.iter().copied())
@@ -181,6 +251,19 @@ fn cluster_remarks(plan: &Plan) -> Vec<String> {
              outdated ranges and merges as they are. Collect on all remaining nodes to finish the recovery."
                 .to_owned(),
         );
+    }
+    text.extend(completeness_remarks(plan));
+    text
+}
+
+fn completeness_remarks(plan: &Plan) -> Vec<String> {
+    let mut text = Vec::new();
+    if plan.gaps.is_some() && plan.may_miss_ranges {
+        text.push(format!(
+            "The files may be too old to name every node. If any node remains besides {}, collect there too and plan again, because it \
+             may have newer data.",
+            listed(plan.nodes.iter().map(|seen| seen.node))
+        ));
     }
     if plan.has_old_files {
         text.push(

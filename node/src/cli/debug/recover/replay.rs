@@ -1,19 +1,39 @@
-//! Computes a range's bounds and merge state from its log without a running node. It follows `apply.rs`, and ignores the data.
+//! Computes a range's bounds and merge state from its log without a running node. It follows `apply.rs`.
+//!
+//! The data is ignored, unless the range's clock is being repaired. Such a range rejects splits and merges until the repair has visited all
+//! keys, so the replay must then apply every command in order to know at which entry the repair ends.
 
 use super::info::Absorb;
 use super::span::Range;
 use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
-use crate::kv::clock_repair::time_of;
+use crate::kv::clock_repair::{Repair, Repairs};
+use crate::kv::split::rows_of;
+use crate::kv::{self, Applier, Command, Inherited};
 use crate::merge::is_merge;
-use crate::merge::steps::{Frozen, Merging, Neighbour};
+use crate::merge::steps::{Frozen, Merging, Neighbour, is_taking};
 use crate::split::{NewRange, Split, is_split};
 use bytes::Bytes;
 use multiraft::{Entry, EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup, Stamp};
 use std::collections::BTreeMap;
 
-/// The rows in which a range records its merges.
+/// The rows in which a range records its merges and clock repairs, or all of its rows if [`needs_data`] says so.
 pub(super) type MergeRows = BTreeMap<Bytes, Bytes>;
+
+/// Returns `true` if a clock repair is unfinished at the last checkpoint, or the log behind it orders one.
+pub(super) fn needs_data(found: &RestoredGroup, rows: &MergeRows) -> bool {
+    let is_repair = |entry: &Entry| matches!(&entry.payload, Payload::Command(_, payload) if Repair::decode(payload).is_some());
+    found.group != GroupId::META
+        && (Repairs::load(rows).is_unfinished() || unapplied(&found.restored).any(is_repair))
+}
+
+/// Returns the command that makes a clock repair take its next step. It changes nothing at other times.
+pub(super) fn repair_step() -> Bytes {
+    Command::Batch {
+        operations: Vec::new(),
+    }
+    .encode()
+}
 
 /// The state of a range after some of its log has been applied.
 pub(super) struct Replay {
@@ -23,16 +43,34 @@ pub(super) struct Replay {
     /// The ranges that were split off, each with the index of its split.
     pub(super) children: Vec<(Index, NewRange)>,
     pub(super) absorbs: Vec<Absorb>,
+    pub(super) repairs: Repairs,
+    /// `rows` has all rows of the range, and commands are applied to them.
+    has_data: bool,
+    /// The first rows of each range that was split off, if `has_data` is set.
+    pub(super) child_rows: BTreeMap<GroupId, MergeRows>,
 }
 
 impl Replay {
     /// Applies the entries before `end` to the state of the last checkpoint.
     pub(super) fn of(found: &RestoredGroup, rows: MergeRows, end: Index) -> Result<Replay, Failure> {
+        let has_data = needs_data(found, &rows);
+        Replay::run(found, rows, end, has_data)
+    }
+
+    /// Applies the whole log to all rows of the last checkpoint.
+    pub(super) fn with_data(found: &RestoredGroup, rows: MergeRows) -> Result<Replay, Failure> {
+        Replay::run(found, rows, Index(u64::MAX), true)
+    }
+
+    fn run(found: &RestoredGroup, rows: MergeRows, end: Index, has_data: bool) -> Result<Replay, Failure> {
         let restored = &found.restored;
         let range = RangeDescriptor::decode(&found.descriptor);
         let mut replay = Replay {
             range: range.map_err(|error| Failure::new(Code::Corruption, error.to_string()))?,
             members: membership_at(restored, restored.applied).clone(),
+            repairs: Repairs::load(&rows),
+            has_data,
+            child_rows: BTreeMap::new(),
             rows,
             children: Vec::new(),
             absorbs: Vec::new(),
@@ -53,7 +91,8 @@ impl Replay {
             Payload::Command(stamp, payload) if self.range.group != GroupId::META => {
                 self.command(index, *stamp, payload);
             }
-            Payload::Command(..) | Payload::Noop(_) => {}
+            Payload::Noop(stamp) => self.apply_to_data(self.repairs.time(*stamp), &[]),
+            Payload::Command(..) => {}
         }
     }
 
@@ -61,27 +100,79 @@ impl Replay {
         Frozen::load(&self.rows)
     }
 
+    /// Follows `apply/clock_repairs.rs`.
     fn command(&mut self, index: Index, stamp: Stamp, payload: &[u8]) {
-        if is_split(payload) && self.frozen().is_none() {
-            let split = Split::decode(payload);
-            if let Ok((stays, others)) = split.and_then(|split| split.cut(&self.range, &self.members)) {
-                self.range = stays;
-                self.children
-                    .extend(others.into_iter().map(|child| (index, child)));
+        if let Some(repair) = Repair::decode(payload) {
+            if self.frozen().is_none() && !is_taking(&self.rows) {
+                self.repairs
+                    .begin((&mut self.rows, self.range.span()), stamp, repair);
             }
-        } else if is_merge(payload) {
-            let left = Range::of(&self.range);
-            let (rows, range) = (&mut self.rows, &mut self.range);
-            let done = Merging { rows, range }.apply(index.0, time_of(stamp), payload);
-            if let Ok((_, Some(Neighbour::Absorbed(right)))) = done {
-                self.absorbs.push(Absorb {
-                    index: index.0,
-                    left,
-                    id: right.group.0,
-                    right: Range::of(&right),
-                });
+        } else if self.repairs.is_unfinished() {
+            if matches!(Command::decode(payload), Ok(Command::Batch { operations }) if operations.is_empty())
+            {
+                self.repairs.step(&mut self.rows, self.range.span());
+            }
+        } else {
+            let time = self.repairs.time(stamp);
+            self.apply_to_data(time, payload);
+            if is_split(payload) && self.frozen().is_none() {
+                self.split(index, payload);
+            } else if is_merge(payload) {
+                self.merge(index, time, payload);
             }
         }
+    }
+
+    /// Applies a command to the data. Any other payload only advances the clock.
+    fn apply_to_data(&mut self, time: Stamp, payload: &[u8]) {
+        if self.has_data && self.frozen().is_none() {
+            let mut applier = Applier::begin_within(&mut self.rows, self.range.span());
+            applier.command(time, payload);
+            applier.finish();
+        }
+    }
+
+    fn split(&mut self, index: Index, payload: &[u8]) {
+        let cut = Split::decode(payload).and_then(|split| split.cut(&self.range, &self.members));
+        let Ok((stays, others)) = cut else { return };
+        if self.has_data {
+            let inherited = Inherited::of(&mut self.rows);
+            for child in &others {
+                let mut rows = self.take_rows(child.range.span());
+                inherited.leave(&mut rows);
+                self.child_rows.insert(child.range.group, rows);
+            }
+        }
+        self.range = stays;
+        self.children
+            .extend(others.into_iter().map(|child| (index, child)));
+    }
+
+    fn merge(&mut self, index: Index, time: Stamp, payload: &[u8]) {
+        let left = Range::of(&self.range);
+        let (rows, range) = (&mut self.rows, &mut self.range);
+        let done = Merging { rows, range }.apply(index.0, time, payload);
+        match done.ok().and_then(|(_, neighbour)| neighbour) {
+            Some(Neighbour::Absorbed(right)) => self.absorbs.push(Absorb {
+                index: index.0,
+                left,
+                id: right.group.0,
+                right: Range::of(&right),
+            }),
+            Some(Neighbour::Comes(right) | Neighbour::Declined(right)) => drop(self.take_rows(right.span())),
+            None => {}
+        }
+    }
+
+    /// Removes the rows of these keys, and returns them.
+    fn take_rows(&mut self, span: kv::Span<'_>) -> MergeRows {
+        let mut taken = MergeRows::new();
+        for (start, end) in rows_of(span) {
+            let mut within = self.rows.split_off(&start);
+            self.rows.append(&mut within.split_off(&end));
+            taken.append(&mut within);
+        }
+        taken
     }
 }
 

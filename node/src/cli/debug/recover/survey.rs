@@ -164,6 +164,12 @@ impl<'a> Survey<'a> {
         self.best(GroupId::META.0)?.1.meta.as_ref()
     }
 
+    /// Returns `true` if a file has the map, and the replicas without a file were too few to have changed it.
+    pub(super) fn has_current_map(&self) -> bool {
+        let best = self.best(GroupId::META.0);
+        best.is_some_and(|(_, best)| best.meta.is_some() && !self.could_commit_alone(best))
+    }
+
     /// Returns the newest generation of each range that the meta group has heard of, or `None` if the range was merged away.
     pub(super) fn generations(&self) -> impl Iterator<Item = (u64, Option<u64>)> {
         let known = self.best(GroupId::META.0).into_iter();

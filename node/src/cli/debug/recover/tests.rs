@@ -1,13 +1,14 @@
 //! The three commands on the data directory of one node that is left of three.
 
-use super::plan::{Plan, Verdict};
+use super::plan::Verdict;
 use super::span::Key;
 use super::*;
 use crate::cluster::cluster_file::Founding;
 use crate::cluster::placement::Placement;
 use crate::descriptor::RangeDescriptor;
-use crate::kv::Slice;
+use crate::kv::clock_repair::Repair;
 use crate::kv::split::Totals;
+use crate::kv::{self, Condition, Lifetime, Slice};
 use crate::merge::Merge;
 use crate::meta::encoding::Described;
 use crate::meta::{Addresses, Command, Member};
@@ -18,7 +19,8 @@ use multiraft::{
     Completion, CompletionSink, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Life, LogBatch,
     NodeId, Payload, RaftStorage, ReplicaId, Stamp, Term, WriteId,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use store_redb::{ClusterId, Files, Identity, Options, Store};
 
@@ -327,7 +329,7 @@ fn files_and_plans_of_the_previous_release_are_read() {
     }
     let left = Left::new();
     let info = left.info();
-    let plan = serde_json::json!({
+    let plan = json!({
         "kind": PLAN, "cluster": info.cluster, "lost": [2, 3], "gaps": [],
         "nodes": [{"node": 1, "file": info.file, "lastRecord": info.last_record}],
         "items": [{"id": 2, "range": null, "verdict": "recovered", "unborn": [], "survivor": {
@@ -337,4 +339,100 @@ fn files_and_plans_of_the_previous_release_are_read() {
     std::fs::write(left.0.path().join("plan"), plan.to_string()).unwrap();
     assert_eq!(left.apply(true), Ok(()));
     assert_eq!(left.verdicts(), [Verdict::Recovered, Verdict::Works]);
+}
+
+#[test]
+fn a_split_is_rejected_until_a_clock_repair_has_finished() {
+    let (left, group) = (Left::new(), GroupId(2));
+    let set = |number| {
+        let key = format!("{number:05}");
+        let (condition, lifetime) = (Condition::Always, Lifetime::After(60_000));
+        kv::Command::Set {
+            key: Slice(key.as_bytes()),
+            value: Slice(b""),
+            condition,
+            lifetime,
+            get: false,
+        }
+        .encode()
+    };
+    let parts = vec![Part {
+        start: Slice(b"m"),
+        group: 90,
+    }];
+    let split = Split { generation: 1, parts }.encode();
+    let repair = Repair {
+        shift_ms: 9,
+        time: 10,
+    }
+    .encode();
+    // The repair of 2,100 keys takes two steps.
+    let found = left.after(group, (0..2100).map(set).chain([repair, split.clone()]).collect());
+    assert_eq!(found.unborn, []);
+    assert_eq!(
+        left.after(group, vec![replay::repair_step(), split]).unborn.len(),
+        1
+    );
+}
+
+#[test]
+fn an_edited_plan_is_rejected_before_anything_is_written() {
+    let (left, usage, conflict) = (Left::new(), Code::Usage, Code::Conflict);
+    left.after(GroupId(2), vec![replay::repair_step()]);
+    left.plan(|_| {});
+    let path = left.0.path().join("plan");
+    let plan: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    for (field, value, code) in [
+        ("/nextId", json!(u64::MAX), usage),
+        ("/nextId", json!(1_u64 << 50), conflict),
+        ("/lost", json!([1]), usage),
+        ("/items/1/id", json!(1), usage),
+        ("/items/1/isDeleted", json!(true), usage),
+        ("/items/1/range/end", json!({"utf8": ""}), usage),
+        ("/items/0/range/generation", json!(u64::MAX), usage),
+        ("/items/1/survivor/behind", json!(1_u64 << 40), usage),
+        ("/items/1/survivor/node", json!(9), usage),
+        (
+            "/items/1/survivor/ends",
+            json!([{"node": 2, "replica": u64::MAX}]),
+            usage,
+        ),
+        ("/items/1/survivor/cut", json!(0), conflict),
+        ("/items/1/survivor/cut", json!(99), conflict),
+        ("/items/1/survivor/term", json!(4), conflict),
+    ] {
+        let mut edited = plan.clone();
+        *edited.pointer_mut(field).unwrap() = value;
+        std::fs::write(&path, edited.to_string()).unwrap();
+        assert_eq!(left.apply(true), Err(code), "{field}");
+    }
+    assert_eq!(left.verdicts(), [Verdict::Recovered; 2]);
+    assert!(left.info().notes.unwrap().lost.is_empty());
+}
+
+#[test]
+fn an_edited_or_oversized_file_of_a_node_is_rejected() {
+    let left = Left::new();
+    let info: Value = serde_json::from_str(&write(INFO, &left.info())).unwrap();
+    for (field, value, said) in [
+        ("/items/1/term", json!(u64::MAX), "range 2: the term"),
+        ("/items/1/last/term", json!(u64::MAX), "range 2: the term"),
+        (
+            "/items/1/range/generation",
+            json!(u64::MAX),
+            "range 2: the generation",
+        ),
+        ("/items/1/range", Value::Null, "no keys"),
+        ("/items/1/id", json!(1), "range 1 is listed twice"),
+        ("/notes/metaGeneration", json!(u64::MAX), "the generation"),
+    ] {
+        let mut edited = info.clone();
+        *edited.pointer_mut(field).unwrap() = value;
+        let why = parse::<Info>(INFO, edited.to_string().as_bytes()).unwrap_err();
+        assert!(why.contains(said), "{field}: {why}");
+    }
+    let path = left.0.path().join("large");
+    File::create(&path).unwrap().set_len(FILE_BYTES_MAX + 1).unwrap();
+    let failure = read::<Info>(INFO, &path).unwrap_err();
+    assert!(failure.message.contains("larger than 256 MiB"), "{failure}");
 }

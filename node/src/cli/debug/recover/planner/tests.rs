@@ -1,8 +1,11 @@
 //! Plans for small clusters. Replica n of a range lives on node n, unless a test says otherwise.
 
+use super::super::check::Document;
 use super::super::info::{MappedRange, Members, MetaState, Notes, Parent, Place, Unborn};
-use super::super::plan::{End, Survivor};
+use super::super::plan::{End, Obstacle, Survivor};
+use super::super::render;
 use super::*;
+use crate::cli::output::KeyFormat;
 
 const CLUSTER: &str = "07";
 
@@ -29,6 +32,7 @@ fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>) -> Result<Plan, Failure> {
 }
 
 fn assert_covers_all_keys(plan: &Plan) {
+    assert_eq!(plan.check(), Ok(()));
     let data = plan.items.iter().filter(|item| item.id != META);
     let mut spans: Vec<&Span> = data.filter_map(|item| Some(&item.served()?.span)).collect();
     spans.sort_by_key(|span| &span.start);
@@ -503,6 +507,7 @@ fn a_merged_range_serves_again_only_if_no_other_range_has_absorbed_it() {
         (Verdict::MergedAway, &None)
     );
     assert_eq!(losses(&dropped)[1], ("m", Missing::Everything));
+    assert_eq!(unused_copies(&dropped), [("m", 1, Obstacle::MergedAway)]);
     let complete = plan(&infos(span("", None, 31), &[3]), None).unwrap();
     assert_eq!(
         (item(&complete, 3).verdict, item(&complete, 3).is_deleted),
@@ -667,6 +672,14 @@ fn any_mix_of_outdated_replicas_gives_one_range_per_key_that_the_map_accepts() {
             .or_else(|_| super::plan(&infos, None, true))
             .unwrap();
         assert_covers_all_keys(&found);
+        for gap in found.gaps.iter().flatten() {
+            let mut held = infos[0]
+                .items
+                .iter()
+                .filter_map(|it| gap.intersect(&it.range.as_ref()?.span));
+            let is_named = |span: Span| found.unused_copies.iter().any(|copy| copy.span == span);
+            assert!(held.all(is_named), "seed {seed}");
+        }
         for item in found.items.iter().filter(|item| item.served().is_some()) {
             let span = &item.served().unwrap().span;
             let mut overlapping = map.iter().filter(|mapped| mapped.range.span.overlaps(span));
@@ -676,4 +689,112 @@ fn any_mix_of_outdated_replicas_gives_one_range_per_key_that_the_map_accepts() {
             );
         }
     }
+}
+
+/// Returns the first key, the node and the reason of each copy that the plan gives up.
+fn unused_copies(plan: &Plan) -> Vec<(&str, u64, Obstacle)> {
+    let copies = plan.unused_copies.iter();
+    copies
+        .map(|copy| {
+            (
+                str::from_utf8(&copy.span.start.0).unwrap(),
+                copy.node,
+                copy.reason,
+            )
+        })
+        .collect()
+}
+
+#[test]
+fn a_barred_or_removed_copy_is_named_if_it_is_the_last_or_the_newest() {
+    for reason in [Obstacle::Barred, Obstacle::Removed] {
+        let mut copy = holding(2, &[1, 2, 3, 4, 5], span("", None, 1));
+        match reason {
+            Obstacle::Barred => copy.is_barred = true,
+            _ => drop(copy.members.nodes.remove(&1)),
+        }
+        let last = plan(&[info(1, vec![copy.clone()])], None).unwrap();
+        assert_eq!(unused_copies(&last), [("", 1, reason)]);
+        let text = render::plan(&last, KeyFormat::Escaped);
+        assert!(
+            !text.contains("no copy is left") && text.contains("range 2 on node 1"),
+            "{text}"
+        );
+        for (index, named) in [(8, 1), (9, 0)] {
+            let other = Replica {
+                range: copy.range.clone(),
+                ..replica(2, 2, &[1, 2, 3, 4, 5], (1, index))
+            };
+            let found = plan(&[info(1, vec![copy.clone()]), info(2, vec![other])], None).unwrap();
+            assert_eq!(found.unused_copies.len(), named);
+        }
+    }
+}
+
+#[test]
+fn an_outdated_replica_with_an_unapplied_split_is_used_or_named() {
+    let planned = |index| {
+        let mut old = holding(2, &[1, 3, 4], span("", Some("t"), 2));
+        let members = Some(old.members.clone());
+        old.unborn = vec![Unborn {
+            id: 7,
+            range: span("t", None, 2),
+            index,
+            members,
+        }];
+        let newer = Replica {
+            range: Some(span("", Some("m"), 6)),
+            ..replica(2, 2, &[2], (2, 20))
+        };
+        plan(&[info(1, vec![old]), info(2, vec![newer])], None).unwrap()
+    };
+    let committed = planned(8);
+    assert_eq!(
+        losses(&committed),
+        [("m", Missing::LaterWrites), ("t", Missing::LastWrites)]
+    );
+    assert_eq!(unused_copies(&committed), []);
+    let open = planned(9);
+    assert_eq!(losses(&open), [("m", Missing::Everything)]);
+    assert_eq!(
+        unused_copies(&open),
+        [("m", 1, Obstacle::Unfinished), ("t", 1, Obstacle::Unfinished)]
+    );
+}
+
+#[test]
+fn a_partial_plan_without_a_current_map_warns_of_outdated_ranges() {
+    let warnings = |meta_voters: Option<&[u64]>, lost: &[u64]| {
+        let map = [(2, span("", None, 1))];
+        let known = meta_voters.map(|voters| meta(voters, &map));
+        let range = holding(2, &[1, 2, 3], map[0].1.clone());
+        let mut infos = [info(1, known.into_iter().chain([range]).collect())];
+        infos[0].notes.as_mut().unwrap().nodes = (1..=5).collect();
+        let found = plan(&infos, Some(lost.iter().copied().collect())).unwrap();
+        render::warnings(&found, KeyFormat::Escaped).join("\n")
+    };
+    for voters in [None, Some(&[1, 4, 5][..])] {
+        assert!(warnings(voters, &[2, 3]).contains("outdated replica: 2."));
+        assert_eq!(
+            warnings(voters, &[2, 3, 4, 5]),
+            "",
+            "no other node can have the keys"
+        );
+    }
+    assert_eq!(
+        warnings(Some(&[1, 4]), &[2, 3]),
+        "",
+        "node 4 alone cannot change the map"
+    );
+}
+
+#[test]
+fn the_plan_does_not_claim_that_only_the_last_writes_are_missing() {
+    let found = plan(&[info(1, vec![holding(2, &[1, 2, 3], span("", None, 1))])], None).unwrap();
+    let text = render::plan(&found, KeyFormat::Escaped);
+    assert!(
+        !text.contains("last writes") && text.contains("was down or behind"),
+        "{text}"
+    );
+    assert!(text.contains("If any node remains besides 1,"), "{text}");
 }
