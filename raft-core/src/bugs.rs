@@ -54,7 +54,20 @@ pub enum Bug {
     HangingDiskIgnored,
     LossForgotten,
     RejectionOfConfirmedIgnored,
+}
+
+/// More known bugs. [`Bug`] cannot gain a variant, because programs may match it exhaustively.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(unreachable_pub)] // It is exported only with the feature `testing`.
+#[non_exhaustive]
+pub enum ExtraBug {
+    /// A timeout resends the entries in flight, instead of asking whether they were lost.
     TimeoutResendsEntries,
+}
+
+#[cfg(not(any(test, feature = "testing")))]
+pub(crate) const fn is_extra_on(_: ExtraBug) -> bool {
+    false
 }
 
 #[cfg(not(any(test, feature = "testing")))]
@@ -63,17 +76,31 @@ pub(crate) const fn is_on(_: Bug) -> bool {
 }
 
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use seeded::is_on;
+pub(crate) use seeded::{is_extra_on, is_on};
 #[cfg(any(test, feature = "testing"))]
-pub use seeded::with;
+pub use seeded::{with, with_extra};
 
 #[cfg(any(test, feature = "testing"))]
 mod seeded {
-    use super::Bug;
+    use super::{Bug, ExtraBug};
     use std::cell::Cell;
 
     thread_local! {
         static ON: Cell<Option<Bug>> = const { Cell::new(None) };
+        static EXTRA_ON: Cell<Option<ExtraBug>> = const { Cell::new(None) };
+    }
+
+    /// Returns `true` while this thread runs with that bug.
+    pub(crate) fn is_extra_on(bug: ExtraBug) -> bool {
+        EXTRA_ON.get() == Some(bug)
+    }
+
+    /// Runs `test` on this thread with the bug switched on. Returns its result, or its panic.
+    pub fn with_extra<T>(bug: ExtraBug, test: impl FnOnce() -> T) -> std::thread::Result<T> {
+        EXTRA_ON.set(Some(bug));
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(test));
+        EXTRA_ON.set(None);
+        result
     }
 
     /// True while this thread runs with that bug.

@@ -13,7 +13,7 @@
 //! overtake each other, so the peer acknowledges the check if everything arrived, and rejects it otherwise. The leader
 //! then resends from the position in the rejection. A network that reorders appends only causes needless copies.
 
-use crate::bugs::{self, Bug};
+use crate::bugs::{self, Bug, ExtraBug};
 use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX};
 use crate::log::Log;
 use crate::options::Options;
@@ -398,7 +398,7 @@ impl Peer {
     /// Handles a timeout: sends a loss check if `prefers_check` and the log still allows it, else probes from `next`.
     fn retry(&mut self, prefers_check: bool, next: Index, base: Index) {
         let retries = self.retries.saturating_add(1);
-        let may_check = prefers_check && !bugs::is_on(Bug::TimeoutResendsEntries);
+        let may_check = prefers_check && !bugs::is_extra_on(ExtraBug::TimeoutResendsEntries);
         self.check_due = self.last_in_flight().filter(|last| may_check && *last >= base);
         if self.check_due.is_none() {
             self.probe(next);

@@ -8,7 +8,7 @@ mod commands;
 mod host;
 mod script;
 
-pub use crate::bugs::{Bug, with as with_bug};
+pub use crate::bugs::{Bug, ExtraBug, with as with_bug, with_extra as with_extra_bug};
 pub use checker::Checker;
 pub use cluster::{Cluster, Link, Parcel};
 pub use host::{Arriving, Disk, Host};

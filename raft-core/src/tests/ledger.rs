@@ -5,7 +5,7 @@
 //! `FLOTILLA_LEDGER=all` plays chaos for every bug, `FLOTILLA_LEDGER=measure` says which scripts and which seed find each.
 
 use super::chaos;
-use crate::bugs::{Bug, with};
+use crate::bugs::{Bug, ExtraBug, with, with_extra};
 use crate::testing::run_script;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ const fn row(
     }
 }
 
-const LEDGER: [Row; 48] = [
+const LEDGER: [Row; 47] = [
     row(
         Bug::VotesTwice,
         "B1",
@@ -322,12 +322,6 @@ const LEDGER: [Row; 48] = [
         "lapses/a_follower_that_lost_confirmed_entries_gets_them_again",
         None,
     ),
-    row(
-        Bug::TimeoutResendsEntries,
-        "camunda#9820",
-        "replication/entries_on_a_slow_link_are_sent_once",
-        None,
-    ),
 ];
 
 fn directory() -> PathBuf {
@@ -377,6 +371,15 @@ fn every_known_bug_is_found_by_its_script() {
         let noticed = noticed_by(*bug, &path);
         assert!(noticed.is_some(), "{bug:?} ({source}) passes {script}");
     }
+}
+
+/// The same bug is camunda#9820.
+#[test]
+fn a_timeout_that_resends_entries_is_found_by_its_script() {
+    let path = directory().join("replication/entries_on_a_slow_link_are_sent_once.txt");
+    let script = fs::read_to_string(path).expect("the script exists");
+    let output = with_extra(ExtraBug::TimeoutResendsEntries, || run_script(&script));
+    assert!(!matches!(output, Ok(Ok(output)) if output == script));
 }
 
 #[test]

@@ -306,7 +306,6 @@ impl Bug {
             Bug::JointNeverLeft => Some(raft_core::testing::Bug::JointNeverLeft),
             Bug::OldSnapshotInstalled => Some(raft_core::testing::Bug::OldSnapshotInstalled),
             Bug::SleepsThroughLoss => Some(raft_core::testing::Bug::SleepsThroughLoss),
-            Bug::TimeoutResendsEntries => Some(raft_core::testing::Bug::TimeoutResendsEntries),
             _ => None,
         }
     }

@@ -111,6 +111,10 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     let mut run = || panics::catch(|| world.run()).err();
     let panic = match settings.bug.and_then(Bug::of_core) {
         Some(bug) => raft_core::testing::with_bug(bug, run).expect("panics are caught"),
+        None if settings.bug == Some(Bug::TimeoutResendsEntries) => {
+            raft_core::testing::with_extra_bug(raft_core::testing::ExtraBug::TimeoutResendsEntries, run)
+                .expect("panics are caught")
+        }
         None => run(),
     };
     let panic = panic.filter(|_| !world.past.is_excused());
