@@ -40,7 +40,7 @@ const LOOKS: u32 = 3;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// What a node said longer ago does not count.
 const FRESH: Duration = Duration::from_secs(5);
-/// An answer that took longer does not tell the time.
+/// An answer that took longer tells the time only roughly. It is used only to confirm the time after a start.
 const TOOK_MAX: Duration = Duration::from_secs(1);
 /// How often a node that waits for a confirmed time checks its timeout.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(100);
@@ -109,6 +109,13 @@ fn agreed(clocks: &BTreeMap<NodeId, i64>, nodes: usize) -> Option<i64> {
         .values()
         .filter(|(_, verdict)| *verdict == ClockVerdict::Right);
     (right.count() * 2 > nodes).then_some(middle)
+}
+
+/// Estimates another node's clock from an answer that was slow. The clock may differ from `measured` by half of the
+/// round trip, so this returns the value in that interval that is nearest to this node's `own` clock.
+fn nearest_possible(own: i64, measured: i64, round_trip: Duration) -> i64 {
+    let error = i64::try_from(round_trip.as_millis() / 2).unwrap_or(i64::MAX);
+    own.clamp(measured.saturating_sub(error), measured.saturating_add(error))
 }
 
 /// How far each clock is ahead of the middle one, in milliseconds, and what is to be thought of it.
@@ -226,18 +233,22 @@ impl Clocks {
         let wall = &self.expiries.wall;
         let mut clocks = BTreeMap::from([(self.node, shown_ahead(now, shown))]);
         let mut times = BTreeMap::from([(self.node, wall.ahead(now, shown))]);
+        let mut rough = Vec::new();
         for (&node, heard) in &*self.heartbeats.borrow() {
             let age = heard.asked.elapsed();
-            if age < FRESH && heard.took < TOOK_MAX {
-                let then = now.0.saturating_sub((age - heard.took / 2).as_nanos() as u64);
-                let then = multiraft::Instant(then);
+            let then = now.0.saturating_sub((age - heard.took / 2).as_nanos() as u64);
+            let then = multiraft::Instant(then);
+            if age < FRESH + heard.took && heard.took >= TOOK_MAX {
+                let measured = shown_ahead(then, Stamp(heard.heartbeat.clock));
+                rough.push(nearest_possible(shown_ahead(now, shown), measured, heard.took));
+            } else if age < FRESH {
                 wall.hear(node, then, Stamp(heard.heartbeat.time));
                 times.insert(node, shown_ahead(then, Stamp(heard.heartbeat.time)));
                 clocks.insert(node, shown_ahead(then, Stamp(heard.heartbeat.clock)));
             }
         }
         let nodes = cluster_size(&self.cluster_file, self.node);
-        let confidence = self.confirm(now, &clocks, nodes);
+        let confidence = self.confirm(now, clocks.values().copied().chain(rough).collect(), nodes);
         let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
         let middle = agreed(&clocks, nodes).filter(|_| confidence == Confidence::Confirmed);
         match middle.map(|middle| step.believed(middle, agreed(&times, nodes), Instant::now())) {
@@ -253,7 +264,7 @@ impl Clocks {
     }
 
     /// Confirms the node's time if `clocks` allow it, and logs each change of the confidence.
-    fn confirm(&self, now: multiraft::Instant, clocks: &BTreeMap<NodeId, i64>, nodes: usize) -> Confidence {
+    fn confirm(&self, now: multiraft::Instant, clocks: Vec<i64>, nodes: usize) -> Confidence {
         let before = self.confidence();
         if before == Confidence::Confirmed {
             return before;
@@ -262,15 +273,17 @@ impl Clocks {
             .transport
             .upgrade()
             .map_or(0, |transport| live_peers(&transport).len());
+        let (node, compared) = (self.node.0, clocks.len());
+        // A linked node will tell its time, so this node does not settle for its own clock meanwhile.
+        let expects_a_clock = linked > 0 && compared == 1;
         let evidence = Evidence {
-            clocks: clocks.values().copied().collect(),
+            clocks,
             nodes,
-            could_serve: linked >= nodes / 2 || !self.view.led_here().is_empty(),
+            could_serve: !expects_a_clock && (linked >= nodes / 2 || !self.view.led_here().is_empty()),
             passed: self.expiries.median_clock(now),
         };
         let mut confirmation = self.confirmation.lock().unwrap_or_else(PoisonError::into_inner);
         let after = confirmation.compare(&self.expiries.wall, now, &evidence);
-        let (node, compared) = (self.node.0, clocks.len());
         match (before, after) {
             (Confidence::Waiting, Confidence::Provisional) => tracing::warn!(
                 node,
@@ -333,6 +346,14 @@ mod tests {
         assert_eq!(verdicts(&[-HOUR, 0, HOUR]), [Unclear; 3]);
         assert_eq!(verdicts(&[HOUR, 0, 1, HOUR]), [Unclear; 4]);
         assert_eq!(verdicts(&[HOUR, 0, 1, 2]), [Wrong, Right, Right, Right]);
+    }
+
+    #[test]
+    fn a_slow_answer_corrects_a_wrong_clock_and_leaves_a_right_one() {
+        let round_trip = Duration::from_secs(3);
+        assert_eq!(nearest_possible(0, -1200, round_trip), 0);
+        assert_eq!(nearest_possible(240_000, -1200, round_trip), 300);
+        assert_eq!(nearest_possible(-240_000, -1200, round_trip), -2700);
     }
 
     #[test]

@@ -27,6 +27,8 @@ const PULSE: u8 = 3;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a node that has not answered its first heartbeat is asked again.
 const GREETING_RETRY: Duration = Duration::from_millis(50);
+/// How long a node that has no usable time waits for an answer. Even a slow answer reveals a clock that is far off.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(8);
 /// How often it is written down how far the others' logs are.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -150,7 +152,7 @@ impl Heartbeater {
             };
             let mut asked = JoinSet::new();
             for node in live_peers(&transport) {
-                let answer = ask(&transport, node, self.ours());
+                let answer = ask(&transport, node, self.ours(), ANSWER_TIMEOUT);
                 asked.spawn(async move { Some((node, answer.await?)) });
             }
             self.part_from_outdated(&transport);
@@ -176,11 +178,18 @@ impl Heartbeater {
                 .await
                 .is_ok();
             let transport = self.transport.upgrade().filter(|_| is_up);
-            let Some(answer) = transport.map(|transport| ask(&transport, node, self.ours())) else {
+            let Some(answer) =
+                transport.map(|transport| ask(&transport, node, self.ours(), GREETING_TIMEOUT))
+            else {
                 return;
             };
             if let Some(heard) = answer.await {
-                return self.record(node, heard);
+                // The regular heartbeats would time out on a slower link, so greetings continue there.
+                let is_prompt = heard.took < ANSWER_TIMEOUT;
+                self.record(node, heard);
+                if is_prompt {
+                    return;
+                }
             }
             tokio::time::sleep(GREETING_RETRY).await; // pace: the other node may still be starting
         }
@@ -197,7 +206,12 @@ impl Heartbeater {
 }
 
 /// None: no answer, or none that is understood.
-fn ask(transport: &Transport, node: NodeId, ours: Bytes) -> impl Future<Output = Option<Heard>> + use<> {
+fn ask(
+    transport: &Transport,
+    node: NodeId,
+    ours: Bytes,
+    timeout: Duration,
+) -> impl Future<Output = Option<Heard>> + use<> {
     let (waiter, answer) = oneshot::channel();
     let asked = Instant::now();
     transport.call(node, ours, move |answered| {
@@ -205,11 +219,7 @@ fn ask(transport: &Transport, node: NodeId, ours: Bytes) -> impl Future<Output =
         let _ = waiter.send(answered.map(|answer| (answer, asked.elapsed())));
     });
     async move {
-        let (answer, took) = tokio::time::timeout(ANSWER_TIMEOUT, answer)
-            .await
-            .ok()?
-            .ok()?
-            .ok()?;
+        let (answer, took) = tokio::time::timeout(timeout, answer).await.ok()?.ok()?.ok()?;
         let (heartbeat, condition) = Heartbeat::decode(&answer)?;
         Some(Heard {
             heartbeat,
