@@ -217,9 +217,9 @@ impl Admin for Overview {
 
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done) {
         let (meta, origin, transport) = (self.meta.clone(), self.origin, self.transport.clone());
-        let cluster_file = self.cluster_file.clone();
+        let (node, cluster_file) = (self.node, self.cluster_file.clone());
         self.runtime.spawn(async move {
-            let reception = join::receive(&meta, &cluster_file, origin, caller, &newcomer).await;
+            let reception = join::receive(&meta, &cluster_file, (node, origin), caller, &newcomer).await;
             if let (Reception::Welcome(welcome), Some(transport)) = (&reception, transport.upgrade()) {
                 // The others hear of it from the meta group; this one need not wait.
                 let newcomer = welcome.nodes.iter().find(|node| Some(node.member.node) == caller);

@@ -1,6 +1,7 @@
 //! Resolves the names in `--join` and `--advertise`, and finds out whether anything listens at an address. A name may stand
 //! for many nodes (a headless service, round-robin DNS), and its addresses change, so callers resolve it for every attempt.
 
+use dns_lookup::LookupErrorKind;
 use flotilla_client::{Client, ClientOptions, Tls};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -68,8 +69,35 @@ impl Endpoint {
     }
 }
 
-/// Returns every address of `names` once, and an error text for each name that cannot be resolved.
-pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<String>) {
+/// A name that could not be resolved.
+#[derive(Debug, thiserror::Error)]
+#[error("{name}: {error}")]
+pub(super) struct Unresolved {
+    name: String,
+    error: io::Error,
+}
+
+impl Unresolved {
+    /// Returns `true` if the resolver says that the host has no address. A resolver that cannot be reached says nothing
+    /// about the host. The standard library does not tell the two cases apart, so this asks again.
+    pub(super) async fn is_unknown_host(&self) -> bool {
+        let host = self
+            .name
+            .rsplit_once(':')
+            .map_or(&self.name[..], |(host, _port)| host)
+            .to_owned();
+        let lookup = move || {
+            let error = dns_lookup::getaddrinfo(Some(&host), None, None).err();
+            error.is_some_and(|error| {
+                matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)
+            })
+        };
+        tokio::task::spawn_blocking(lookup).await.unwrap_or(false)
+    }
+}
+
+/// Returns every address of `names` once, and the names that cannot be resolved.
+pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<Unresolved>) {
     let (mut endpoints, mut errors, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for name in names {
         match tokio::net::lookup_host(name).await {
@@ -80,7 +108,10 @@ pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<String>) {
                     address,
                 }));
             }
-            Err(error) => errors.push(format!("{name}: {error}")),
+            Err(error) => errors.push(Unresolved {
+                name: name.clone(),
+                error,
+            }),
         }
     }
     (endpoints, errors)

@@ -11,7 +11,8 @@
 //! question that it receives makes it run one more round.
 //!
 //! The first node of a cluster may be initialised before the others are started. Therefore a root also founds the cluster
-//! without a majority if all other addresses are provably unused. A node that starts there later finds the founder.
+//! without a majority if all other addresses are unused: the network reports a closed port, or the resolver says that the
+//! name does not exist. A node that starts there later finds the founder.
 //!
 //! The support is kept in memory. A node that restarts during an election, while two candidates cannot reach each other,
 //! could support both.
@@ -170,11 +171,20 @@ impl Election {
     ) -> Result<(), Obstacle> {
         let question = self.voter().question();
         let mut asked = JoinSet::new();
-        for endpoint in joins.endpoints().await.0 {
+        let (endpoints, unresolved) = joins.endpoints().await;
+        for endpoint in endpoints {
             let tls = joins.tls().clone();
             asked.spawn(async move { (find(&endpoint, &tls, question).await, endpoint) });
         }
-        let findings = of_used_families(&asked.join_all().await);
+        let mut findings = of_used_families(&asked.join_all().await);
+        for name in unresolved {
+            let finding = if name.is_unknown_host().await {
+                Finding::Unused
+            } else {
+                Finding::Silent
+            };
+            findings.push((name.to_string(), finding));
+        }
         self.voter().count(&findings)?;
         file.found(founding)
             .map_err(|failure| Obstacle::Unwritten(failure.to_string()))

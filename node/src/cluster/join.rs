@@ -1,7 +1,7 @@
 //! How a node joins a cluster: what it says, what it hears, and the node that receives it. Whether it may is the meta
 //! group's to decide.
 
-use crate::cluster::addresses::{Endpoint, addresses_of, resolve};
+use crate::cluster::addresses::{Endpoint, Unresolved, addresses_of, resolve};
 use crate::cluster::admission::RULES;
 use crate::cluster::advertise::{Advertised, Occupant};
 use crate::cluster::cluster_file::ClusterFile;
@@ -133,7 +133,7 @@ impl Joins {
     }
 
     /// Resolves the names again. Returns all their addresses except this node's, and the errors of the resolver.
-    pub(super) async fn endpoints(&self) -> (Vec<Endpoint>, Vec<String>) {
+    pub(super) async fn endpoints(&self) -> (Vec<Endpoint>, Vec<Unresolved>) {
         let (mut endpoints, errors) = resolve(&self.others).await;
         // A name with several addresses may stand for other nodes, too.
         if let [own] = addresses_of(&self.advertised.address).await[..] {
@@ -292,7 +292,8 @@ pub(crate) async fn join(
     let mut logged = String::new();
     loop {
         let own = joins.advertised.check(&joins.tls).await?;
-        let (endpoints, mut reasons) = joins.endpoints().await;
+        let (endpoints, unresolved) = joins.endpoints().await;
+        let mut reasons: Vec<String> = unresolved.iter().map(Unresolved::to_string).collect();
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
             let (joins, newcomer) = (joins.clone(), newcomer.clone());
@@ -321,11 +322,19 @@ pub(crate) async fn join(
     }
 }
 
-/// Receives a node that shows the certificate of `caller`.
+/// Returns `true` if `node` has registered its disk with the meta group. A newcomer links only to such nodes, so a
+/// founder that welcomed it earlier would be rejected by it for ever.
+fn is_registered(node: NodeId, nodes: &[NodeRecord]) -> bool {
+    nodes
+        .iter()
+        .any(|record| record.member.node == node && record.file.is_some())
+}
+
+/// Answers, on the node `own`, a node that wants to join and shows the certificate of `caller`.
 pub(crate) async fn receive(
     client: &MetaClient,
     cluster_file: &ClusterFile,
-    origin: u32,
+    (own, origin): (NodeId, u32),
     caller: Option<NodeId>,
     said: &[u8],
 ) -> Reception {
@@ -345,8 +354,10 @@ pub(crate) async fn receive(
     };
     match joined.await {
         Ok(fleet) => match fleet.news.and_then(|news| Some((news.nodes, news.meta?))) {
-            Some((nodes, meta)) => Reception::Welcome(Welcome { origin, nodes, meta }),
-            None => Reception::Later("the cluster has only just begun".to_owned()),
+            Some((nodes, meta)) if is_registered(own, &nodes) => {
+                Reception::Welcome(Welcome { origin, nodes, meta })
+            }
+            _ => Reception::Later("the cluster has only just begun".to_owned()),
         },
         Err(Failed::Refused(Refused::NotFounded)) => {
             Reception::Later("the cluster has only just begun".to_owned())
@@ -356,5 +367,26 @@ pub(crate) async fn receive(
             Reception::Refused(why.to_string())
         }
         Err(why) => Reception::Later(why.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::NodeState;
+
+    #[test]
+    fn a_founder_is_registered_only_once_the_meta_group_knows_its_disk() {
+        let record = |node, file| NodeRecord {
+            member: Member::expected(NodeId(node), "127.0.0.1:7000"),
+            file,
+            state: NodeState::Expected,
+            since: 0,
+        };
+        assert!(!is_registered(NodeId(1), &[record(1, None), record(2, Some(7))]));
+        assert!(is_registered(
+            NodeId(1),
+            &[record(1, Some(5)), record(2, Some(7))]
+        ));
     }
 }

@@ -264,14 +264,16 @@ impl Node {
     pub fn wait_ready(&self) {
         let log = self.log.clone();
         let tail = move || std::fs::read_to_string(&log).unwrap_or_default();
-        wait_until(
-            &format!("node {} is ready; its log: {}", self.id, self.log.display()),
-            || {
-                let ready = matches!(get(self.http_port, "/readyz"), Ok((200, _)));
-                assert!(ready || !self.has_ended(), "node {} ended:\n{}", self.id, tail());
-                ready
-            },
-        );
+        // The directory is deleted when the test fails, so the message includes the log.
+        let deadline = Instant::now() + PATIENCE - Duration::from_secs(1);
+        wait_until(&format!("node {} is ready", self.id), || {
+            let answer = get(self.http_port, "/readyz");
+            let ready = matches!(answer, Ok((200, _)));
+            assert!(ready || !self.has_ended(), "node {} ended:\n{}", self.id, tail());
+            let is_late = !ready && Instant::now() >= deadline;
+            assert!(!is_late, "node {} is not ready: {answer:?}\n{}", self.id, tail());
+            ready
+        });
     }
 
     /// True if there is no process, or only what is left of one that ended by itself.

@@ -117,6 +117,39 @@ fn init_waits_for_a_silent_majority_and_may_be_repeated_on_another_node() {
 }
 
 #[test]
+fn init_founds_no_cluster_while_the_resolver_cannot_be_reached() {
+    let mut cluster = Cluster::unformed(1, 1);
+    let resolver = cluster.dir.path().join("resolv.conf");
+    std::fs::write(
+        &resolver,
+        "nameserver 127.0.0.201\noptions timeout:1 attempts:1\n",
+    )
+    .expect("a file");
+    let mount = format!("mount --bind {} /etc/resolv.conf", resolver.display());
+    let tried = Command::new("unshare").args(["-rm", "sh", "-c", &mount]).output();
+    if !tried.is_ok_and(|output| output.status.success()) {
+        return eprintln!("NOT RUN: a process cannot have a resolver of its own");
+    }
+    let node = &mut cluster.nodes[0];
+    node.tell(&["--join", "second.test:7000,third.test:7000"]);
+    node.limit(&format!(
+        r#"exec unshare -rm sh -ec '{mount}; exec "$0" "$@"' "$0" "$@""#
+    ));
+    node.spawn();
+    wait_until("the node waits", || get(node.http_port, "/livez").is_ok());
+    let refused = ask(
+        cluster.dir.path(),
+        &cluster.nodes[0],
+        &["init", "--timeout", "3s"],
+    );
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        !refused.status.success() && error.contains("second.test"),
+        "{refused:?}"
+    );
+}
+
+#[test]
 fn a_node_tries_every_address_of_a_name_and_resolves_it_again() {
     let mut cluster = Cluster::unformed(2, 1);
     let hosts = cluster.dir.path().join("hosts");
