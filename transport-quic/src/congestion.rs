@@ -10,7 +10,7 @@
 //!   window grows while no acknowledgement arrives. Heartbeats keep leaving, and the first that arrives ends the pauses.
 
 use crate::limits::{
-    FIRST_CEILING, FLOOR_MAX, FLOOR_MIN, QUEUE_DELAY, QUEUE_DELAY_MAX, SILENCE_BYTES_PER_MS,
+    FIRST_CEILING, FLOOR_MAX, FLOOR_MIN, IDLE_TIMEOUT, QUEUE_DELAY, QUEUE_DELAY_MAX, SILENCE_BYTES_PER_MS,
 };
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics};
 use quinn_proto::RttEstimator;
@@ -82,6 +82,10 @@ impl Bounds {
     fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
         if self.lost.is_none_or(|lost| sent > lost) {
             (self.doubles_below, self.lost) = (self.ceiling / 2, Some(now));
+            // An ECN mark reports congestion without a lost byte.
+            if bytes == 0 {
+                (self.floor, self.ceiling) = (self.floor * 7 / 10, self.ceiling * 7 / 10);
+            }
         }
         self.floor = self.floor.saturating_sub(bytes / 2).max(FLOOR_MIN);
         self.ceiling = self.ceiling.saturating_sub(2 * bytes).max(FLOOR_MIN);
@@ -89,7 +93,11 @@ impl Bounds {
 
     /// Returns the window at `now`, if the inner controller allows `wanted`.
     fn window(&self, now: Instant, wanted: u64) -> u64 {
-        let silence = now.saturating_duration_since(self.acknowledged).as_millis();
+        // A side that only receives gets no acknowledgements either, so the allowance needs a limit.
+        let silence = now
+            .saturating_duration_since(self.acknowledged)
+            .min(IDLE_TIMEOUT)
+            .as_millis();
         let allowance = u64::try_from(silence).map_or(u64::MAX, |ms| ms.saturating_mul(SILENCE_BYTES_PER_MS));
         wanted.min(self.ceiling).max(self.floor).saturating_add(allowance)
     }
@@ -116,7 +124,9 @@ impl Controller for BoundedController {
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
-        self.inner.on_end_acks(now, in_flight, app_limited, largest);
+        let is_capped = self.bounds.ceiling < self.inner.window();
+        self.inner
+            .on_end_acks(now, in_flight, app_limited || is_capped, largest);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
@@ -134,7 +144,9 @@ impl Controller for BoundedController {
     }
 
     fn metrics(&self) -> ControllerMetrics {
-        self.inner.metrics()
+        let mut metrics = self.inner.metrics();
+        metrics.congestion_window = self.window();
+        metrics
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
@@ -177,6 +189,17 @@ mod tests {
         assert_eq!(bounds.window(now, 2 * PACKET), FLOOR_MIN);
         assert!(bounds.window(now + 100 * MS, 2 * PACKET) > FLOOR_MIN + 4 * PACKET);
         assert!(bounds.window(now + 4000 * MS, 2 * PACKET) > FLOOR_MAX);
+        let longest = bounds.window(now + IDLE_TIMEOUT, 2 * PACKET);
+        assert_eq!(bounds.window(now + 100 * IDLE_TIMEOUT, 2 * PACKET), longest);
+    }
+
+    #[test]
+    fn an_ecn_mark_lowers_the_window() {
+        let now = Instant::now();
+        let mut bounds = Bounds::new(now);
+        carry(&mut bounds, 10_000, Duration::ZERO, u64::MAX);
+        bounds.on_loss(now, now, 0);
+        assert_eq!(bounds.window(now, 2 * PACKET), FLOOR_MAX * 7 / 10);
     }
 
     #[test]
