@@ -436,7 +436,7 @@ pub enum Reason {
     Stopping,
     /// The time ran out before it was proposed or evaluated.
     TimedOut,
-    /// The key's range is frozen for a merge, or the key has just moved to another range.
+    /// The key's range is frozen for a merge or is repairing its clock, or the key has just moved to another range.
     Moved,
     /// Disk space is short: only what frees space is taken.
     NoSpace,
@@ -451,7 +451,7 @@ impl fmt::Display for Reason {
             Reason::Overloaded => "too many requests are waiting",
             Reason::Stopping => "the node is stopping",
             Reason::TimedOut => "the time ran out before anything was done",
-            Reason::Moved => "the key's range is frozen for a merge, or has just been split",
+            Reason::Moved => "the key's range is frozen for a merge, is repairing its clock, or has just been split",
             Reason::NoCluster => {
                 "the node belongs to no cluster yet: `flotilla init` begins one there, or start it with --join"
             }

@@ -141,7 +141,7 @@ pub(super) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
     match failure {
         Failure::InvalidLifetime => invalid_expire(spec),
         Failure::WrongRange => {
-            "TRYAGAIN the key's range is frozen for a merge, or has just been split: nothing was changed, try again".into()
+            "TRYAGAIN the key's range is frozen for a merge, is repairing its clock, or has just been split: nothing was changed, try again".into()
         }
         Failure::AnswerTooLong if spec.name == "exec" => too_long().into(),
         Failure::TooMuch if spec.name == "exec" => format!("EXECABORT {failure}").into(),

@@ -794,7 +794,7 @@ A long read takes several steps, so that other requests of the range wait about 
 | error | meaning |
 |---|---|
 | `-CLUSTERDOWN` | no leader of the range can be reached; nothing was changed |
-| `-TRYAGAIN` | overloaded, stopping, the key's range is frozen for a merge or was just split, or keys were written while a long `MGET` read them; nothing was changed; repeat it |
+| `-TRYAGAIN` | overloaded, stopping, the key's range is frozen for a merge, is repairing its clock or was just split, or keys were written while a long `MGET` read them; nothing was changed; repeat it |
 | `-UNKNOWN` | the command may have taken effect or may yet; over several ranges (`DEL`, `UNLINK`, `FLUSHALL`), perhaps in some and not in others; repeat it only if that is safe |
 | `-EXECABORT` | a command of the transaction was refused, its replies would be too long, or it would read and write too much; nothing was changed |
 | `-CROSSRANGE` | MSET, MSETNX, RENAME, COPY, BITOP, WATCH or a transaction over keys that do not share a tag; it names two of them; nothing was changed |
