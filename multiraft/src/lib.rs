@@ -62,7 +62,7 @@ pub use event::{Control, Event};
 pub use inbox::{Doorbell, Events, Inbox, InboxLimits, InboxSender, SilentBell};
 #[allow(deprecated)]
 pub use machine::Offspring;
-pub use machine::{Queried, SplitChild, StateMachine};
+pub use machine::{LoadId, Queried, SplitChild, StateMachine};
 pub use neighbours::{Beat, Liveness, Neighbours, Presence, Sight};
 pub use network::{Frame, Lane, Outgoing, RaftNetwork};
 pub use raft_core::{

@@ -14,6 +14,10 @@ pub enum Queried {
     AdvanceClock,
 }
 
+/// Names a read from the disk that runs in the background. IDs ascend in the order in which the reads were requested.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoadId(pub u64);
+
 /// A group that an entry split off another one. Its log begins after [`SplitChild::BASE`], on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitChild {
