@@ -10,7 +10,7 @@ use crate::types::{
 };
 use crate::waiters::{Answers, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
-use crate::worker::{ChildCampaigns, Clock, Installing};
+use crate::worker::{ChildCampaigns, Clock, GroupLoads, Installing};
 use bytes::Bytes;
 use raft_core::{LeadershipChange, MemberChange, ReadId, Refused, Replica};
 use std::time::Duration;
@@ -42,6 +42,8 @@ pub(crate) struct Group {
     removal_check_at: Option<Instant>,
     /// A snapshot that takes log and state's place, until that is durable.
     pub(crate) installing: Option<Box<Installing>>,
+    /// The loads from the disk that its entries need.
+    pub(crate) loads: GroupLoads,
 }
 
 /// The worker's visits to a group.
@@ -92,6 +94,7 @@ impl Group {
             is_removed: false,
             removal_check_at: None,
             installing: None,
+            loads: GroupLoads::default(),
         }
     }
 

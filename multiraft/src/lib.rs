@@ -12,7 +12,8 @@
 //! 5. collect every touched group's `Ready` and fold them: messages into one [`Frame`] per node and lane, writes into
 //!    one [`LogBatch`] that carries the frames that may leave only after its fsync;
 //! 6. send, submit;
-//! 7. apply what is committed, evaluate reads whose index is applied, answer;
+//! 7. apply what is committed, evaluate reads whose index is applied, answer; entries and reads that need the disk wait for a
+//!    later turn ([`StateMachine::prepare`], [`StateMachine::try_query`]);
 //! 8. if a checkpoint is wanted, freeze: the state machine first, then one row per changed group.
 //!
 //! ```text

@@ -13,7 +13,20 @@ pub const READS_BYTES_SOFT: usize = 8 << 20;
 /// The same after so much time.
 pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 
-/// What each of them counts as besides.
+/// After a turn has applied entries for this long, the remaining groups wait for the next turn, in which they go first.
+pub const APPLY_TIME_SOFT: Duration = Duration::from_millis(10);
+
+/// How many times a read, or a batch of committed entries, waits for a load from the disk. The next attempt blocks, so
+/// that a cache that is too small cannot starve it.
+pub const LOAD_ROUNDS_MAX: u8 = 6;
+
+/// A follower whose entries wait for loads takes no more appends while this many bytes are committed and not applied.
+pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
+
+/// After a group has needed a load, this many of its log writes start their loads before they are committed.
+pub(crate) const PREFETCHED_WRITES: u8 = 32;
+
+/// The bytes that each read counts against [`READS_BYTES_SOFT`] besides its query and its answer.
 pub(crate) const READ_BYTES: usize = 512;
 
 /// A frame is closed, and a new one begun, once it holds this many bytes.

@@ -49,6 +49,21 @@ pub trait StateMachine {
     /// Applies committed entries in order, each exactly once, and pushes exactly one answer per entry onto `answers`
     /// (empty bytes for entries that carry no command).
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>);
+    /// Starts loading from the disk whatever [`apply`](Self::apply) will read for `entries`. Must not block, and must not
+    /// change the state.
+    ///
+    /// The worker calls this before each `apply`. It may also call it for entries that are not committed yet, or that do
+    /// not directly follow the applied state, and then ignores the result.
+    ///
+    /// # Errors
+    ///
+    /// Returns the last load that the entries need. The worker serves other groups until [`loaded`](Self::loaded) reaches
+    /// it, and then calls this again. After [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds it applies the
+    /// entries anyway.
+    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
+        let _ = (group, entries);
+        Ok(())
+    }
     /// Groups that the last `apply` split off the one it was for: they begin to exist here, with the state that the split left
     /// them, and are opened next. Asked after every `apply`. A replay names them again, for their state may be what it makes.
     fn split_off(&mut self) -> Vec<SplitChild> {
@@ -63,6 +78,21 @@ pub trait StateMachine {
     }
     /// Evaluates a read against the applied state. `stamp` is the leader's clock at the grant.
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried;
+    /// Evaluates a read as [`query`](Self::query) does, but never waits for the disk.
+    ///
+    /// # Errors
+    ///
+    /// Returns the last load that the read needs. The worker tries again when [`loaded`](Self::loaded) reaches it, and
+    /// calls `query` after [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds.
+    fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
+        Ok(self.query(group, query, stamp))
+    }
+    /// Returns the ID up to which all loads have ended. Called at the end of every turn in which something waits for a
+    /// load. When the value next advances, the machine must wake the worker with an event, such as a
+    /// [`Completion::Checkpointed`](crate::Completion::Checkpointed) without rows.
+    fn loaded(&mut self) -> LoadId {
+        LoadId(u64::MAX)
+    }
     /// The largest stamp applied in this group.
     fn clock(&self, group: GroupId) -> Stamp;
     /// Told when a turn begins, before anything else is asked in it: the host's monotonic time.

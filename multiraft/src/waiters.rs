@@ -1,8 +1,8 @@
 //! Everyone who waits for one replica: requests of this turn, proposals by position, reads by grant. Decides which answer a
 //! waiter gets; what the replica decides is raft-core's.
 
-use crate::limits::READ_BYTES;
-use crate::machine::{Queried, StateMachine};
+use crate::limits::{LOAD_ROUNDS_MAX, READ_BYTES};
+use crate::machine::{LoadId, Queried, StateMachine};
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Outcome, Payload, Refusal, Stamp, Term, Ticket};
 use bytes::Bytes;
 use raft_core::{LeadershipChange, MemberChange, ReadGrant, ReadId, ReadPolicy, Refused, Replica};
@@ -26,6 +26,8 @@ pub(crate) struct Waiters {
     doubt: Option<Instant>,
     asked: BTreeMap<ReadId, Vec<Query>>,
     granted: Vec<Granted>,
+    /// Granted reads that wait for a load from the disk, oldest first.
+    loading: VecDeque<(LoadId, Granted)>,
     reads: usize,
     /// Payload bytes of proposals taken and not answered.
     bytes: usize,
@@ -48,6 +50,25 @@ struct Arriving {
 struct Query {
     query: Bytes,
     ticket: Ticket,
+    /// How many times it has waited for a load.
+    rounds: u8,
+}
+
+impl Query {
+    /// Evaluates the read, or returns the load that it must wait for.
+    fn evaluate<M: StateMachine>(
+        &mut self,
+        group: GroupId,
+        machine: &mut M,
+        stamp: Stamp,
+    ) -> Result<Queried, LoadId> {
+        if self.rounds == LOAD_ROUNDS_MAX {
+            return Ok(machine.query(group, &self.query, stamp));
+        }
+        let queried = machine.try_query(group, &self.query, stamp);
+        self.rounds += u8::from(queried.is_err());
+        queried
+    }
 }
 
 /// A proposal in the log, not yet applied.
@@ -114,7 +135,14 @@ impl Waiters {
 
     pub(crate) fn push_read(&mut self, query: Bytes, policy: ReadPolicy, ticket: Ticket) {
         self.reads += 1;
-        self.arriving.reads.push((policy, Query { query, ticket }));
+        self.arriving.reads.push((
+            policy,
+            Query {
+                query,
+                ticket,
+                rounds: 0,
+            },
+        ));
     }
 
     pub(crate) fn push_proposal(&mut self, payload: Bytes, ticket: Ticket) {
@@ -369,18 +397,22 @@ impl Waiters {
             let Granted { stamp, until, .. } = granted;
             let mut queries = granted.queries.into_iter();
             while (*room > 0 || looked == 0)
-                && let Some(query) = queries.next()
+                && let Some(mut query) = queries.next()
             {
                 looked += 1;
                 *room = room.saturating_sub(READ_BYTES + query.query.len());
-                match machine.query(group, &query.query, stamp) {
-                    Queried::Answer(bytes) => {
+                match query.evaluate(group, machine, stamp) {
+                    Ok(Queried::Answer(bytes)) => {
                         served += 1;
                         *room = room.saturating_sub(bytes.len());
                         self.reads -= 1;
                         answers.push((query.ticket, Outcome::Answered(bytes)));
                     }
-                    Queried::AdvanceClock => early.push((stamp, until, query)),
+                    Ok(Queried::AdvanceClock) => early.push((stamp, until, query)),
+                    Err(load) => {
+                        let queries = vec![query];
+                        self.loading.push_back((load, Granted { queries, ..granted }));
+                    }
                 }
                 if is_late() {
                     *room = 0;
@@ -423,6 +455,22 @@ impl Waiters {
         }
     }
 
+    /// Returns the load that the oldest waiting read needs.
+    pub(crate) fn awaited_load(&self) -> Option<LoadId> {
+        self.loading.front().map(|(load, _)| *load)
+    }
+
+    /// Queues the reads whose loads have ended ahead of the others, so that they find their rows still cached.
+    pub(crate) fn on_loaded(&mut self, loaded: LoadId) {
+        let ended = self
+            .loading
+            .iter()
+            .take_while(|(load, _)| *load <= loaded)
+            .count();
+        let resumed = self.loading.drain(..ended).map(|(_, granted)| granted);
+        self.granted.splice(..0, resumed);
+    }
+
     /// True if reads could be evaluated now, but for the room.
     pub(crate) fn has_reads_left(&self, applied: Index) -> bool {
         self.granted.iter().any(|granted| granted.index <= applied)
@@ -462,7 +510,8 @@ impl Waiters {
     pub(crate) fn dismiss(&mut self, refused: &Outcome, answers: &mut Answers) {
         let all = std::mem::take(self);
         let arriving = all.arriving.tickets.into_iter().map(|(ticket, _)| ticket);
-        let granted = all.granted.into_iter().flat_map(|granted| granted.queries);
+        let loading = all.loading.into_iter().map(|(_, granted)| granted);
+        let granted = loading.chain(all.granted).flat_map(|granted| granted.queries);
         let reads = all.arriving.reads.into_iter().map(|(_, query)| query);
         let reads = reads.chain(all.asked.into_values().flatten()).chain(granted);
         let refusable = arriving.chain(reads.map(|query| query.ticket));

@@ -161,6 +161,8 @@ pub struct Worker<S, N, M> {
     /// Groups that rest.
     resting: isize,
     committed: Vec<(GroupId, Entries)>,
+    /// Groups that wait for the disk, or for time to apply.
+    applying: Applying,
     results: Vec<Bytes>,
     answers: Answers,
     waiting: usize,
@@ -250,6 +252,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             in_flight: VecDeque::new(),
             resting: 0,
             committed: Vec::new(),
+            applying: Applying::default(),
             results: Vec::new(),
             answers: Answers::new(),
             waiting: 0,
@@ -301,6 +304,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.check_barred();
         self.heed_losses();
         self.resume_deferred();
+        self.resume_loaded();
 
         self.busy.groups.sort_unstable();
         let room = std::mem::take(&mut self.touched);
@@ -311,7 +315,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
         self.send(); // one frame per node and lane: may leave now
         self.submit(); // one batch: what must be durable first, with what may leave only then
-        self.apply(); // committed and durable here
+        self.apply(clock); // committed and durable here
         let late = clock.now() + READS_TIME_SOFT;
         for &group in &touched {
             self.settle(group, &|| clock.now() >= late); // reads that can be served, deadlines, invariants
@@ -320,6 +324,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.answer();
         self.checkpoint();
         self.shipping.start(&mut self.storage, &self.network);
+        self.resume_loaded(); // after this turn's last load was queued, so that its end wakes the worker
         self.end(touched, clock)
     }
 
@@ -506,6 +511,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             if let Message::Append { entries, .. } = &mut envelope.message
                 && !entries.is_empty()
             {
+                if found.loads.is_backlogged(found.replica()) {
+                    continue; // the leader sends the entries again
+                }
                 let (machine, most) = (&self.machine, self.options.payload_bytes_max);
                 let full = self.allowance.refusals.appends_full;
                 let taken = self
@@ -835,6 +843,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let then_send = std::mem::take(&mut write.then_send);
             self.counters.unroutable += self.after_fsync.fold(id, then_send, node_of);
             self.counters.entries += write.entries.len() as u64;
+            self.applying.on_appended(id, &group.loads, &write.entries);
             self.batch.writes.push(group_write(id, group, write));
             mark_dirty(&mut self.dirty, id, group);
         }
@@ -885,29 +894,6 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.batch.writes.reserve_exact(usual); // the next one will have about as many
     }
 
-    fn apply(&mut self) {
-        if self.committed.is_empty() {
-            return;
-        }
-        let mut committed = std::mem::take(&mut self.committed);
-        let mut born = Vec::new();
-        for (id, entries) in committed.drain(..) {
-            self.results.clear();
-            self.machine.apply(id, &entries, &mut self.results);
-            let children = self.machine.split_off();
-            born.extend(children.into_iter().map(|child| (id, child)));
-            let group = self.groups.get_mut(&id).expect("touched groups exist");
-            group.on_applied(&entries, &mut self.results, &mut self.answers, self.moment.now);
-            mark_dirty(&mut self.dirty, id, group);
-            if group.is_removed {
-                self.removed.push(id);
-            }
-            self.counters.applied += entries.len() as u64;
-        }
-        self.committed = committed; // keeps its room
-        self.start_children(born);
-    }
-
     fn settle(&mut self, id: GroupId, is_late: &dyn Fn() -> bool) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         group.leave();
@@ -919,6 +905,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if group.replica().has_ready() || has_reads_left {
             touch(&mut self.busy, id, group); // a turn of its own, at once: outputs leave in the order of the turn
         }
+        self.applying.wait(id, group.waiters.awaited_load());
         let due = group.deadline();
         self.timers.arm(id, &mut group.armed, due);
         group.check(id);
@@ -1077,6 +1064,7 @@ fn seed_of(seed: u64, group: GroupId, replica: ReplicaId) -> u64 {
     mixed ^ (mixed >> 32)
 }
 
+mod applying;
 mod backpressure;
 mod bars;
 mod checkpoints;
@@ -1087,6 +1075,8 @@ mod splits;
 #[cfg(test)]
 mod tests;
 
+use applying::Applying;
+pub(crate) use applying::GroupLoads;
 use backpressure::Backpressure;
 use checkpoints::Wish;
 use lifecycle::Lifecycle;

@@ -100,9 +100,9 @@ impl Replica {
 
     /// How far the log may be handed out.
     pub(crate) fn committed_through(&self) -> Index {
-        match self.installing {
-            Some(_) => self.marks.handed,
-            None => self.marks.commit.min(self.writes.durable()),
+        match self.installing.is_some() || self.marks.is_deferred {
+            true => self.marks.handed,
+            false => self.marks.commit.min(self.writes.durable()),
         }
     }
 }

@@ -15,7 +15,8 @@ pub struct Ready {
     pub messages: Vec<Envelope>,
     /// Must become durable as one unit, in the order given.
     pub write: Option<LogWrite>,
-    /// Committed *and* durable here: apply in order. Starts one after the last range handed out.
+    /// Committed *and* durable here: apply in order. Starts one after the last range handed out, or after the last
+    /// applied entry if the host called `Replica::defer_committed`.
     pub committed: Entries,
     /// Reads that may be served once the group has applied `index`.
     pub reads: Vec<ReadGrant>,

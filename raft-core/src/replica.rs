@@ -52,7 +52,8 @@ pub struct Restored {
 ///
 /// Calls come in four kinds:
 /// * inputs: `step`, `tick`, `tick_ahead`, `campaign`, `propose`, `propose_stamp`, `propose_change`, `read`,
-///   `transfer_leadership`, `offer`, `install`, `truncate`, `unreachable`, `defer_appends`, `resume_appends`
+///   `transfer_leadership`, `offer`, `install`, `truncate`, `unreachable`, `defer_appends`, `resume_appends`,
+///   `defer_committed`, `resume_committed`
 /// * completions: `on_durable`, `on_applied`, `on_checkpointed`, `on_fetched`, `on_snapshot_sent`
 /// * outputs: `ready`, `deadline`
 /// * questions: `status`, `is_leader`, `leader`, `membership`
@@ -128,6 +129,8 @@ pub(crate) struct Marks {
     pub(crate) commit: Index,
     /// Handed out in `Ready.committed`.
     pub(crate) handed: Index,
+    /// Nothing is handed out until the host calls `resume_committed`.
+    pub(crate) is_deferred: bool,
     pub(crate) applied: Index,
     pub(crate) checkpointed: Index,
     /// Durable on every member, as far as known.
@@ -213,6 +216,7 @@ impl Replica {
             marks: Marks {
                 commit: restored.commit,
                 handed: restored.applied,
+                is_deferred: false,
                 applied: restored.applied,
                 checkpointed: restored.checkpointed,
                 replicated: restored.truncated.index,
@@ -441,6 +445,20 @@ impl Replica {
         self.check_input();
     }
 
+    /// Takes back the committed entries that were handed out and not reported to [`Replica::on_applied`], because the
+    /// host cannot apply them yet. The host discards its copies. No entries are handed out until
+    /// [`Replica::resume_committed`], even if a snapshot is installed meanwhile. Replication and elections continue.
+    pub fn defer_committed(&mut self) {
+        self.marks.handed = self.marks.applied;
+        self.marks.is_deferred = true;
+        self.check_marks();
+    }
+
+    /// Hands out committed entries again after [`Replica::defer_committed`], starting behind the last applied one.
+    pub fn resume_committed(&mut self) {
+        self.marks.is_deferred = false;
+    }
+
     /// Lets go of the log up to `index` even where a member still needs it, which then needs a snapshot. What no
     /// checkpoint holds stays, until one does.
     pub fn truncate(&mut self, index: Index) {
@@ -647,6 +665,15 @@ impl Replica {
     /// The state up to here survives any crash without the log.
     pub fn checkpointed(&self) -> Index {
         self.marks.checkpointed
+    }
+
+    /// Returns the size of the entries that are committed and not yet applied, as [`Entry::cost`] counts it. These
+    /// entries stay in memory, so a host that defers them should bound this size.
+    pub fn unapplied_bytes(&self) -> u64 {
+        match self.installing {
+            Some(_) => 0,
+            None => self.log.cost_at(self.marks.commit) - self.log.cost_at(self.marks.applied),
+        }
     }
 
     /// All that was decided is durable.

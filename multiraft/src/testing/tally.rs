@@ -20,6 +20,30 @@ pub struct Tally {
     is_closed: bool,
     /// The result of `possible_hosts`.
     pub(crate) hosts: Vec<NodeId>,
+    #[cfg(test)]
+    pub(crate) cache: Cache,
+}
+
+/// A pretended cache: each command or query in `cold` needs a load whenever it is tried.
+#[cfg(test)]
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    pub(crate) cold: Vec<Bytes>,
+    /// The last load that was queued.
+    pub(crate) queued: u64,
+    /// The last load that has ended.
+    pub(crate) loaded: u64,
+}
+
+#[cfg(test)]
+impl Cache {
+    fn read(&mut self, request: &Bytes) -> Result<(), crate::LoadId> {
+        if !self.cold.contains(request) {
+            return Ok(());
+        }
+        self.queued += 1;
+        Err(crate::LoadId(self.queued))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,6 +65,8 @@ impl Tally {
             split_off: Vec::new(),
             is_closed: false,
             hosts: Vec::new(),
+            #[cfg(test)]
+            cache: Cache::default(),
         }
     }
 
@@ -98,6 +124,24 @@ impl StateMachine for Tally {
                 self.split_off.push(child);
             }
         }
+    }
+
+    #[cfg(test)]
+    fn prepare(&mut self, _group: GroupId, entries: &[Entry]) -> Result<(), crate::LoadId> {
+        entries.iter().try_for_each(|entry| match &entry.payload {
+            Payload::Command(_, command) => self.cache.read(command),
+            _ => Ok(()),
+        })
+    }
+
+    #[cfg(test)]
+    fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, crate::LoadId> {
+        self.cache.read(query).map(|()| self.query(group, query, stamp))
+    }
+
+    #[cfg(test)]
+    fn loaded(&mut self) -> crate::LoadId {
+        crate::LoadId(self.cache.loaded)
     }
 
     fn split_off(&mut self) -> Vec<SplitChild> {

@@ -16,6 +16,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+mod applying;
 mod backpressure;
 mod bars;
 mod chaos;

@@ -374,6 +374,17 @@ impl Cluster {
         self.input(id, |replica, _| replica.on_applied(last));
     }
 
+    /// Gives back the entries that were handed out and not applied.
+    pub fn defer_committed(&mut self, id: ReplicaId) {
+        self.host(id).unapplied.clear();
+        self.input(id, |replica, _| replica.defer_committed());
+    }
+
+    /// Lets the replica hand out committed entries again.
+    pub fn resume_committed(&mut self, id: ReplicaId) {
+        self.input(id, |replica, _| replica.resume_committed());
+    }
+
     /// Makes the applied state durable.
     pub fn checkpoint(&mut self, id: ReplicaId) {
         let host = self.host(id);

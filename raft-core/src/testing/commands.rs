@@ -195,6 +195,8 @@ fn run(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
         )?)),
         "sync" => sync(cluster, line)?,
         "apply" => cluster.apply(line.replica(1)?, line.size("count", usize::MAX)?),
+        "defer" => cluster.defer_committed(line.replica(1)?),
+        "undefer" => cluster.resume_committed(line.replica(1)?),
         "checkpoint" => line
             .replicas(1)?
             .into_iter()

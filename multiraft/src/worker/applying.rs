@@ -1,0 +1,180 @@
+//! Applies committed entries without waiting for the disk, and within a time limit for each turn.
+//!
+//! * **Loads.** [`StateMachine::prepare`] starts the reads that a batch of entries needs. If it reports a load, the batch goes
+//!   back to its replica until the load has ended, and other groups continue. The next round covers only that same batch, so
+//!   newer entries cannot starve it. A read that needs a load waits in its group's `Waiters` in the same way.
+//! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so that the loads
+//!   overlap with replication. A group whose rows are all in memory does not pay for that.
+//! * **Backlog.** A leader's unapplied entries are bounded by the proposals that may wait. A follower with a slow disk
+//!   stops taking appends at [`UNAPPLIED_BYTES_MAX`].
+//! * **Time.** After [`APPLY_TIME_SOFT`], the remaining groups wait for the next turn, which starts with them.
+
+use super::{Clock, Worker, mark_dirty, touch};
+use crate::limits::{APPLY_TIME_SOFT, LOAD_ROUNDS_MAX, PREFETCHED_WRITES, UNAPPLIED_BYTES_MAX};
+use crate::machine::{LoadId, SplitChild, StateMachine};
+use crate::network::RaftNetwork;
+use crate::storage::RaftStorage;
+use crate::types::{Entries, Entry, GroupId, Index};
+use raft_core::Replica;
+use std::collections::BTreeSet;
+
+/// The groups of a worker that wait for loads or for time to apply.
+#[derive(Debug, Default)]
+pub(super) struct Applying {
+    /// The groups to visit when a load has ended. A group may have been removed since.
+    waiting: BTreeSet<(LoadId, GroupId)>,
+    /// The entries that were appended in this turn and are to be prefetched.
+    appended: Vec<(GroupId, Entries)>,
+    /// The first group that the last turn had no time for.
+    postponed: Option<GroupId>,
+}
+
+/// The loads that the entries of one group need.
+#[derive(Debug, Default)]
+pub(crate) struct GroupLoads {
+    /// The load until whose end the replica hands out no entries.
+    awaited: Option<LoadId>,
+    /// The last entry of the batch that was deferred last.
+    batch_end: Index,
+    /// How many times that batch has waited.
+    rounds: u8,
+    /// How many more log writes are prefetched if none of them needs a load.
+    prefetches: u8,
+}
+
+impl GroupLoads {
+    /// Returns `true` if the group has needed loads recently and is too far behind to take more entries.
+    pub(super) fn is_backlogged(&self, replica: &Replica) -> bool {
+        self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
+    }
+
+    /// Returns the entries to try now: the batch that was deferred, or else all of `committed`, which is not empty.
+    fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
+        if committed[0].id.index > self.batch_end {
+            self.rounds = 0;
+            return committed;
+        }
+        &committed[..committed.partition_point(|entry| entry.id.index <= self.batch_end)]
+    }
+
+    /// Records that `batch` waits for `load`.
+    fn defer(&mut self, batch: &[Entry], load: LoadId) {
+        self.awaited = Some(load);
+        self.batch_end = batch.last().expect("batches are not empty").id.index;
+        self.rounds += 1;
+        self.prefetches = PREFETCHED_WRITES;
+    }
+}
+
+impl Applying {
+    /// Has the worker visit `group` when `load`, if any, has ended.
+    pub(super) fn wait(&mut self, group: GroupId, load: Option<LoadId>) {
+        if let Some(load) = load {
+            self.waiting.insert((load, group));
+        }
+    }
+
+    /// Notes the entries of a log write for prefetching, if their group has needed loads recently.
+    pub(super) fn on_appended(&mut self, group: GroupId, loads: &GroupLoads, entries: &Entries) {
+        if loads.prefetches > 0 && !entries.is_empty() {
+            self.appended.push((group, entries.clone()));
+        }
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    /// Applies the entries that were handed out in this turn, or gives them back to their replicas.
+    pub(super) fn apply(&mut self, clock: &impl Clock) {
+        let postponed = self.applying.postponed.take();
+        if !self.committed.is_empty() {
+            self.apply_from(postponed, clock);
+        }
+        self.prefetch(); // last, because loads run in order and these are the least urgent
+    }
+
+    fn apply_from(&mut self, first: Option<GroupId>, clock: &impl Clock) {
+        let mut committed = std::mem::take(&mut self.committed);
+        let earlier = committed.partition_point(|(id, _)| Some(*id) < first);
+        committed.rotate_left(earlier);
+        let late = (committed.len() > 1).then(|| clock.now() + APPLY_TIME_SOFT);
+        let mut born = Vec::new();
+        for (at, (id, entries)) in committed.drain(..).enumerate() {
+            if at > 0 && late.is_some_and(|late| clock.now() >= late) {
+                self.applying.postponed.get_or_insert(id);
+                self.hand_back(id);
+            } else {
+                self.apply_group(id, &entries, &mut born);
+            }
+        }
+        self.committed = committed; // keeps its room
+        self.start_children(born);
+    }
+
+    fn apply_group(&mut self, id: GroupId, committed: &[Entry], born: &mut Vec<(GroupId, SplitChild)>) {
+        let group = self.groups.get_mut(&id).expect("touched groups exist");
+        let entries = group.loads.batch(committed);
+        if group.loads.rounds < LOAD_ROUNDS_MAX
+            && let Err(load) = self.machine.prepare(id, entries)
+        {
+            group.loads.defer(entries, load);
+            touch(&mut self.busy, id, group).defer_committed();
+            return self.applying.wait(id, Some(load));
+        }
+        self.results.clear();
+        self.machine.apply(id, entries, &mut self.results);
+        let children = self.machine.split_off();
+        born.extend(children.into_iter().map(|child| (id, child)));
+        group.on_applied(entries, &mut self.results, &mut self.answers, self.moment.now);
+        mark_dirty(&mut self.dirty, id, group);
+        if group.is_removed {
+            self.removed.push(id);
+        }
+        self.counters.applied += entries.len() as u64;
+        if entries.len() < committed.len() {
+            self.hand_back(id);
+        }
+    }
+
+    /// Gives a group's unapplied entries back to its replica, which hands them out again in the next turn.
+    fn hand_back(&mut self, id: GroupId) {
+        let group = self.groups.get_mut(&id).expect("touched groups exist");
+        let replica = touch(&mut self.busy, id, group);
+        replica.defer_committed();
+        replica.resume_committed();
+    }
+
+    fn prefetch(&mut self) {
+        for (id, entries) in self.applying.appended.drain(..) {
+            let Some(group) = self.groups.get_mut(&id) else {
+                continue;
+            };
+            match self.machine.prepare(id, &entries) {
+                Err(_) => group.loads.prefetches = PREFETCHED_WRITES,
+                // The entries of a backlog may need loads again by the time they are applied.
+                Ok(()) if group.loads.awaited.is_some() => {}
+                Ok(()) => group.loads.prefetches = group.loads.prefetches.saturating_sub(1),
+            }
+        }
+    }
+
+    /// Gives work to the groups whose loads have ended.
+    pub(super) fn resume_loaded(&mut self) {
+        let waiting = &mut self.applying.waiting;
+        if waiting.is_empty() {
+            return;
+        }
+        let loaded = self.machine.loaded();
+        while let Some(&(_, id)) = waiting.first().filter(|(load, _)| *load <= loaded) {
+            waiting.pop_first();
+            let Some(group) = self.groups.get_mut(&id) else {
+                continue;
+            };
+            group.waiters.on_loaded(loaded);
+            let may_apply = group.loads.awaited.take_if(|load| *load <= loaded).is_some();
+            let replica = touch(&mut self.busy, id, group);
+            if may_apply {
+                replica.resume_committed();
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Entries and reads that wait for loads from the disk, and the time limit for applying.
+
+use super::*;
+use crate::limits::{APPLY_TIME_SOFT, LOAD_ROUNDS_MAX, UNAPPLIED_BYTES_MAX};
+
+impl Trio {
+    fn set_cold(&mut self, node: usize, cold: &[Bytes]) {
+        self.nodes[node].worker.machine.cache.cold = cold.to_vec();
+    }
+
+    fn loads_queued(&self, node: usize) -> u64 {
+        self.nodes[node].worker.machine.cache.queued
+    }
+
+    /// Ends the loads that are queued, and wakes the worker.
+    fn end_loads(&mut self, node: usize) {
+        let node = &mut self.nodes[node];
+        node.worker.machine.cache.loaded = node.worker.machine.cache.queued;
+        let wake = Completion::Checkpointed { rows: Vec::new() };
+        node.sender.push(Event::Storage(wake));
+        self.settle();
+    }
+}
+
+#[test]
+fn a_cold_entry_holds_up_only_its_own_group_and_the_worker_sleeps() {
+    let mut trio = Trio::led_by_first(2);
+    trio.set_cold(0, &[Tally::add(1)]);
+    let cold = trio.propose(0, GROUP, Tally::add(1));
+    let hot = trio.propose(0, GroupId(2), Tally::add(2));
+    trio.settle();
+    let read = trio.read(0, GROUP, b"");
+    trio.pass(Duration::from_secs(2));
+    assert_eq!(
+        [cold, read, hot].map(|ticket| trio.outcome(ticket)),
+        [None, None, answered(2)]
+    );
+    assert_eq!(trio.loads_queued(0), 1);
+    assert_eq!(trio.status(0, GROUP).role, RoleKind::Leader);
+    trio.set_cold(0, &[]);
+    trio.end_loads(0);
+    assert_eq!(
+        [cold, read].map(|ticket| trio.outcome(ticket)),
+        [answered(1), answered(1)]
+    );
+}
+
+#[test]
+fn newer_cold_entries_are_prefetched_and_do_not_delay_a_batch_that_is_loaded() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(1), Tally::add(2)]);
+    let first = trio.propose(0, GROUP, Tally::add(1));
+    trio.settle();
+    let second = trio.propose(0, GROUP, Tally::add(2));
+    trio.turn(0);
+    assert_eq!(
+        trio.loads_queued(0),
+        2,
+        "the load starts before the entry is committed"
+    );
+    trio.settle();
+    trio.set_cold(0, &[Tally::add(2)]);
+    trio.end_loads(0);
+    assert_eq!(
+        [first, second].map(|ticket| trio.outcome(ticket)),
+        [answered(1), None]
+    );
+    trio.set_cold(0, &[]);
+    trio.end_loads(0);
+    assert_eq!(trio.outcome(second), answered(3));
+}
+
+#[test]
+fn entries_and_reads_that_keep_missing_block_in_the_end() {
+    let mut trio = Trio::led_by_first(2);
+    trio.set_cold(0, &[Tally::add(1), "cold".into()]);
+    let tickets = [
+        trio.propose(0, GROUP, Tally::add(1)),
+        trio.read(0, GroupId(2), b"cold"),
+    ];
+    trio.settle();
+    for _ in 0..LOAD_ROUNDS_MAX {
+        assert_eq!(tickets.map(|ticket| trio.outcome(ticket)), [None, None]);
+        trio.end_loads(0);
+    }
+    assert_eq!(
+        tickets.map(|ticket| trio.outcome(ticket)),
+        [answered(1), answered(0)]
+    );
+}
+
+#[test]
+fn a_cold_read_delays_no_other_request_and_is_refused_when_the_worker_stops() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &["cold".into(), "colder".into()]);
+    let [cold, colder, hot] = [&b"cold"[..], b"colder", b""].map(|query| trio.read(0, GROUP, query));
+    trio.settle();
+    let write = trio.propose(0, GROUP, Tally::add(1));
+    trio.pass(Duration::from_millis(300));
+    assert_eq!(
+        [cold, hot, write].map(|ticket| trio.outcome(ticket)),
+        [None, answered(0), answered(1)]
+    );
+    assert_eq!(trio.loads_queued(0), 2);
+    trio.set_cold(0, &["colder".into()]);
+    trio.end_loads(0);
+    assert_eq!(
+        [cold, colder].map(|ticket| trio.outcome(ticket)),
+        [answered(1), None]
+    );
+    trio.nodes[0].sender.push(Event::Control(Control::Stop));
+    trio.turn(0);
+    assert_eq!(trio.outcome(colder), refused(Refusal::Stopping));
+    assert_eq!(trio.nodes[0].worker.waiting(), 0);
+}
+
+#[test]
+fn a_load_that_ends_within_its_turn_needs_no_wake_up() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &["cold".into()]);
+    trio.nodes[0].worker.machine.cache.loaded = u64::MAX;
+    let read = trio.read(0, GROUP, b"cold");
+    trio.settle();
+    assert_eq!(trio.outcome(read), answered(0));
+}
+
+#[test]
+fn a_follower_with_a_slow_disk_bounds_its_backlog_and_catches_up() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(2, &[Tally::add(1)]);
+    trio.propose(0, GROUP, Tally::add(1));
+    trio.pass(Duration::from_millis(200));
+    for _ in 0..(UNAPPLIED_BYTES_MAX >> 20) + 4 {
+        trio.propose(0, GROUP, vec![0; 1 << 20].into());
+        trio.settle();
+    }
+    let last = trio.status(0, GROUP).last;
+    assert!(trio.status(2, GROUP).last < last);
+    trio.set_cold(2, &[]);
+    trio.end_loads(2);
+    trio.pass(Duration::from_secs(3));
+    assert_eq!(trio.status(2, GROUP).applied, last.index);
+}
+
+#[test]
+fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
+    let mut trio = Trio::led_by_first(3);
+    let tickets = [1, 2, 3].map(|group| trio.propose(0, GroupId(group), Tally::add(1)));
+    trio.turn(0);
+    trio.nodes[0].disk.sync();
+    trio.deliver(0);
+    trio.turn(1);
+    trio.nodes[1].disk.sync();
+    let later = trio.propose(0, GROUP, Tally::add(1));
+    trio.turn(0);
+    trio.nodes[0].disk.sync();
+    trio.deliver(0);
+    trio.deliver(1);
+    trio.turn(1);
+    trio.nodes[1].disk.sync();
+    trio.clock
+        .step
+        .set(u64::try_from(APPLY_TIME_SOFT.as_nanos()).unwrap());
+    trio.turn(0);
+    assert_eq!(
+        tickets.map(|ticket| trio.outcome(ticket)),
+        [answered(1), None, None]
+    );
+    trio.deliver(1);
+    for ticket in [tickets[1], tickets[2], later] {
+        assert_eq!((trio.outcome(ticket), trio.outcome(later)), (None, None));
+        trio.turn(0);
+        assert!(trio.outcome(ticket).is_some());
+    }
+}
