@@ -1,0 +1,576 @@
+#!/usr/bin/env python3
+"""Measures Flotilla on data that exceeds its memory, beside Kvrocks or an older binary. Prints Markdown tables.
+
+    tests/peers/sustained.py BINARY CASE... [--kvrocks PATH] [--before OLD_BINARY] [--gb N...] [--value BYTES]
+
+    puts      loads new keys in random order
+    ycsb      YCSB C, B and A, zipfian and uniform, on the loaded keys
+    cold      overwrites loaded keys that are not in the page cache, beside reads of one hot key
+    delete    deletes 90 % of the loaded keys, and waits for the disk space to return
+    slow      three nodes whose disk reads take 1 ms
+    memtable  data that fits into the memtable, in turns with --before
+
+The first four cases share one load. tests/peers/README.md describes the method. Needs Linux, rustc and cc.
+"""
+
+import argparse
+import json
+import mmap
+import os
+import re
+import shlex
+import shutil
+import signal
+import socket
+import statistics
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+SOURCES = Path(__file__).resolve().parent / "sustained"
+KEY_BYTES = 16
+START_TIMEOUT = 60
+SPACE_AIM = 1.3
+LOADED_CASES = ("puts", "ycsb", "cold", "delete")
+KVROCKS_SETTINGS = {
+    "bind": "127.0.0.1",
+    "workers": 2,
+    "rocksdb.compression": "no",
+    "rocksdb.write_options.sync": "yes",
+    "rocksdb.block_cache_size": 64,
+    "rocksdb.write_buffer_size": 128,
+    "rocksdb.max_write_buffer_number": 4,
+    "rocksdb.wal_ttl_seconds": 0,
+    "rocksdb.wal_size_limit_mb": 0,
+}
+
+Figures = dict[str, float]
+
+
+class CaseError(Exception):
+    """A failure that ends the cases of one system. The other systems still run."""
+
+
+@dataclass
+class System:
+    name: str
+    binary: str
+    is_kvrocks: bool = False
+
+
+def progress(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
+def free_ports() -> Iterator[int]:
+    """Yields loopback ports that are unused for both TCP and UDP."""
+    for port in range(7700, 8000):
+        try:
+            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+                with socket.socket(type=kind) as probe:
+                    probe.bind(("127.0.0.1", port))
+        except OSError:
+            continue
+        yield port
+
+
+@contextmanager
+def child(
+    command: Sequence[object], log: Path | None = None, env: dict[str, str] | None = None
+) -> Iterator[subprocess.Popen[str]]:
+    """Starts a process, and kills it at the end of the block. Its output goes to `log`, or else to a pipe."""
+    with ExitStack() as stack:
+        output = stack.enter_context(log.open("w")) if log else None
+        words = [str(word) for word in command]
+        process = stack.enter_context(
+            subprocess.Popen(words, stdout=output or subprocess.PIPE, stderr=output, env=env, text=True)
+        )
+        stack.callback(process.kill)
+        yield process
+
+
+class Servers:
+    """The processes of one system. Closing `stack` kills them and removes their directory."""
+
+    def __init__(self, stack: ExitStack, parent: Path) -> None:
+        self.stack = stack
+        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=parent)))
+        self.processes: list[subprocess.Popen[str]] = []
+        self.ports: list[int] = []
+        self.http_ports: list[int] = []
+
+    def start_kvrocks(self, binary: str) -> None:
+        self.ports = [next(free_ports())]
+        settings = {**KVROCKS_SETTINGS, "port": self.ports[0], "dir": self.directory / "data-1", "log-dir": "stdout"}
+        config = self.directory / "kvrocks.conf"
+        config.write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
+        self.processes.append(self.stack.enter_context(child([binary, "-c", config], self.directory / "1.log")))
+        self.wait_until(lambda: socket.create_connection(("127.0.0.1", self.ports[0]), timeout=1).close())
+
+    def start_flotilla(self, binary: str, nodes: int, options: Sequence[str], env: dict[str, str] | None) -> None:
+        ids, ports, directory = range(1, nodes + 1), free_ports(), self.directory
+        for words in [["ca"], *(["node", f"--id={node}", "--host=127.0.0.1"] for node in ids)]:
+            subprocess.run(
+                [binary, "cert", *words, f"--dir={directory}"], check=True, stdout=subprocess.DEVNULL, timeout=30
+            )
+        quic_ports, self.http_ports, self.ports = ([next(ports) for _ in ids] for _ in range(3))
+        members = ",".join(f"{node}=127.0.0.1:{port}" for node, port in zip(ids, quic_ports, strict=True))
+        for node, quic, http, resp in zip(ids, quic_ports, self.http_ports, self.ports, strict=True):
+            command = [
+                binary, "start", f"--node-id={node}", f"--data-dir={directory}/data-{node}", f"--initial-cluster={members}",
+                f"--listen-quic=127.0.0.1:{quic}", f"--listen-http=127.0.0.1:{http}", f"--listen-resp=127.0.0.1:{resp}",
+                f"--certs-ca={directory}/ca.crt", f"--certs-cert={directory}/node-{node}.crt",
+                f"--certs-key={directory}/node-{node}.key", *options,
+            ]  # fmt: skip
+            self.processes.append(self.stack.enter_context(child(command, directory / f"{node}.log", env)))
+        self.wait_until(lambda: self.fetch("readyz"))
+
+    def wait_until(self, probe: Callable[[], object]) -> None:
+        deadline = time.monotonic() + START_TIMEOUT
+        while time.monotonic() < deadline:
+            self.require_running()
+            with suppress(OSError):
+                probe()
+                return
+            time.sleep(0.1)
+        raise CaseError(f"the servers were not ready within {START_TIMEOUT} s\n{self.log_tails()}")
+
+    def require_running(self) -> None:
+        for process in self.processes:
+            if process.poll() is not None:
+                raise CaseError(f"a server exited with {process.returncode}\n{self.log_tails()}")
+
+    def log_tails(self) -> str:
+        logs = sorted(self.directory.glob("*.log"))
+        return "\n".join(f"{log.name}: {line}" for log in logs for line in log.read_text().splitlines()[-10:])
+
+    def fetch(self, route: str) -> str:
+        """Returns the responses of all nodes to an HTTP request, joined."""
+        opener, pages = urllib.request.build_opener(urllib.request.ProxyHandler({})), []
+        for port in self.http_ports:
+            with opener.open(f"http://127.0.0.1:{port}/{route}", timeout=10) as response:
+                pages.append(response.read().decode())
+        return "\n".join(pages)
+
+    def elections(self) -> float:
+        counts = re.findall(r"^flotilla_raft_elections_won_total\S* (\S+)$", self.fetch("metrics"), re.MULTILINE)
+        if not counts:
+            raise CaseError("the nodes do not export flotilla_raft_elections_won_total")
+        return sum(map(float, counts))
+
+    def proc(self, name: str) -> list[str]:
+        self.require_running()
+        return [Path(f"/proc/{process.pid}/{name}").read_text() for process in self.processes]
+
+    def proc_field(self, name: str, field: str) -> int:
+        return sum(int(text.split(f"\n{field}:")[1].split()[0]) for text in self.proc(name))
+
+    def cpu_seconds(self) -> float:
+        ticks = sum(int(field) for text in self.proc("stat") for field in text.rsplit(")", 1)[1].split()[11:13])
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def state_files(self) -> list[Path]:
+        return [*self.directory.glob("data-*/state.redb"), *self.directory.glob("data-*/db/*.sst")]
+
+    def disk_bytes(self, with_log: bool = False) -> int:
+        total = 0
+        for path in self.directory.glob("data-*/**/*") if with_log else self.state_files():
+            with suppress(FileNotFoundError):  # A compaction may delete the file.
+                total += path.stat().st_blocks * 512
+        return total
+
+    def fill_page_cache(self) -> None:
+        for path in self.state_files():
+            with suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
+                while file.read(1 << 22):
+                    pass
+
+    def drop_page_cache(self) -> None:
+        for path in self.state_files():
+            with suppress(FileNotFoundError), path.open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def settle(self, limit: float) -> float:
+        """Waits until the background work ends, for at most `limit` seconds. Returns the time that it waited."""
+        start = time.monotonic()
+        while time.monotonic() < start + limit:
+            cpu, written = self.cpu_seconds(), self.proc_field("io", "write_bytes")
+            time.sleep(1)
+            if self.cpu_seconds() - cpu < 0.1 and self.proc_field("io", "write_bytes") - written < 1e6:
+                break
+        return time.monotonic() - start
+
+
+class Report:
+    """Collects one table for each case, with a column for each system."""
+
+    def __init__(self) -> None:
+        self.tables: dict[str, dict[str, Figures]] = {}
+
+    def add(self, title: str, system: System, figures: Figures) -> None:
+        self.tables.setdefault(title, {}).setdefault(system.name, {}).update(figures)
+        progress(f"  {system.name}: " + "; ".join(f"{name} {self.number(value)}" for name, value in figures.items()))
+
+    @staticmethod
+    def number(value: float) -> str:
+        return f"{value:,.0f}" if value >= 100 or value == int(value) else f"{value:.2f}"
+
+    def print(self) -> None:
+        for title, columns in self.tables.items():
+            ours = columns.get("flotilla", {})
+            others = [name for name in columns if name != "flotilla"] if ours else []
+            header = [*columns, *(f"flotilla / {name}" for name in others)]
+            print(f"\n| {title} | {' | '.join(header)} |\n|---|{'--:|' * len(header)}")
+            for row in dict.fromkeys(row for figures in columns.values() for row in figures):
+                cells = [self.number(figures[row]) if row in figures else "" for figures in columns.values()]
+                cells += [
+                    f"{ours[row] / columns[name][row]:.2f}" if row in ours and columns[name].get(row) else ""
+                    for name in others
+                ]
+                print(f"| {row} | {' | '.join(cells)} |")
+
+
+class Benchmark:
+    def __init__(self, options: argparse.Namespace, directory: Path) -> None:
+        self.options, self.directory, self.report = options, directory, Report()
+        self.client = directory / "client"
+        subprocess.run(["rustc", "-O", "--edition=2024", "-o", self.client, SOURCES / "client.rs"], check=True)
+
+    def start(
+        self,
+        stack: ExitStack,
+        system: System,
+        nodes: int = 1,
+        defaults: Sequence[str] = (),
+        env: dict[str, str] | None = None,
+    ) -> Servers:
+        servers = Servers(stack, self.directory)
+        if system.is_kvrocks:
+            servers.start_kvrocks(system.binary)
+        else:
+            given = shlex.split(self.options.node_options)
+            names = {option.split("=")[0] for option in given}
+            servers.start_flotilla(
+                system.binary, nodes, [*(o for o in defaults if o.split("=")[0] not in names), *given], env
+            )
+        progress(
+            f"{system.name}: process {', '.join(str(process.pid) for process in servers.processes)}, HTTP ports {servers.http_ports}"
+        )
+        return servers
+
+    def command(self, servers: Servers, **arguments: object) -> list[object]:
+        arguments = {
+            "mode": "mix",
+            "seconds": self.options.seconds,
+            "ports": ",".join(map(str, servers.ports)),
+            **arguments,
+        }
+        return [
+            self.client,
+            *(f"{name}={int(value) if isinstance(value, bool) else value}" for name, value in arguments.items()),
+        ]
+
+    def result(self, servers: Servers, client: subprocess.Popen[str], verbose: bool = False) -> Figures:
+        """Returns the result of a client, and prints its progress if `verbose` is set. The client enforces its own time limit."""
+        figures: Figures = {}
+        last = {"second": 0.0, "done": 0.0}
+        for line in client.stdout or ():
+            figures = json.loads(line)
+            if verbose and figures.get("second", 0) >= last["second"] + 5:
+                rate = (figures["done"] - last["done"]) / (figures["second"] - last["second"])
+                disk, memory = servers.disk_bytes() / 1e9, servers.proc_field("status", "VmRSS") >> 10
+                progress(
+                    f"  {figures['second']:4} s: {figures['done']:11,} keys, {rate:8,.0f}/s, {disk:.2f} GB on disk, {memory} MiB resident"
+                )
+                last = figures
+        if client.wait() != 0:
+            raise CaseError(f"the client failed\n{servers.log_tails()}")
+        return figures
+
+    def run(self, servers: Servers, **arguments: object) -> Figures:
+        cpu = servers.cpu_seconds()
+        with child(self.command(servers, **arguments)) as client:
+            figures = self.result(servers, client, verbose="mode" in arguments)
+        return {**figures, "cpu": (servers.cpu_seconds() - cpu) * 1e6 / max(figures["done"], 1)}
+
+    def load(self, servers: Servers, keys: int, value: int, combine: bool = False, mode: str = "load") -> Figures:
+        connections = 4 if len(servers.ports) == 1 else 6
+        return self.run(
+            servers,
+            mode=mode,
+            keys=keys,
+            value=value,
+            connections=connections,
+            depth=64,
+            combine=combine,
+            seconds=self.options.load_seconds,
+        )
+
+    def beside_hot_reads(self, servers: Servers, each_tick: Callable[[], object], **arguments: object) -> Figures:
+        """Runs a workload while another client reads one key every millisecond."""
+        hot_command = self.command(servers, keys=1, value=arguments["value"], pause_ms=1)
+        with child(hot_command) as hot, child(self.command(servers, **arguments)) as client:
+            deadline = time.monotonic() + self.options.seconds
+            while time.monotonic() < deadline:
+                each_tick()
+                time.sleep(0.2)
+            found, reads = self.result(servers, client), self.result(servers, hot)
+        return {
+            "requests/s": found["rate"],
+            "longest ms": found["longest"],
+            "errors": found["errors"] + reads["errors"],
+            "hot GET p50 ms": reads["p50"],
+            "hot GET p99 ms": reads["p99"],
+        }
+
+    def loaded_cases(self, system: System, gb: float) -> None:
+        label = f"{gb:g} GB, values of {self.options.value} B"
+        with ExitStack() as stack:
+            servers = self.start(stack, system)
+            keys = self.puts(system, servers, gb, f"random puts, {label}")
+            for name, case in (("ycsb", self.ycsb), ("cold", self.cold), ("delete", self.delete)):
+                if name in self.options.cases:
+                    case(system, servers, keys, f"{name}, {label}")
+
+    def puts(self, system: System, servers: Servers, gb: float, title: str) -> int:
+        """Loads the data, and returns the number of keys that were written within the time limit."""
+        value = self.options.value
+        wanted = max(int(gb * 1e9 / (KEY_BYTES + value)), 10)
+        cpu, written = servers.cpu_seconds(), servers.proc_field("io", "write_bytes")
+        found = self.load(servers, wanted, value, system.is_kvrocks)
+        keys = int(found["done"])
+        data = keys * (KEY_BYTES + value)
+        if keys < wanted:
+            progress(f"  the time limit ended the load after {keys:,} of {wanted:,} keys")
+        self.report.add(title, system, {
+            "GB loaded": data / 1e9,
+            "puts/s": found["rate"],
+            "puts/s, second half": found["late_rate"],
+            "p99 ms": found["p99"],
+            "longest ms": found["longest"],
+            "errors": found["errors"],
+        })  # fmt: skip
+        self.report.add(title, system, {
+            "seconds to settle": servers.settle(self.options.settle_seconds),
+            "CPU us per put": (servers.cpu_seconds() - cpu) * 1e6 / keys,
+            "peak RSS MiB": servers.proc_field("status", "VmHWM") >> 10,
+            "bytes written per byte": (servers.proc_field("io", "write_bytes") - written) / data,
+            "disk per byte": servers.disk_bytes() / data,
+            "disk per byte, with log": servers.disk_bytes(with_log=True) / data,
+            "values verified": self.run(servers, keys=keys, value=value, connections=4, depth=16, seconds=1)["verified"],
+            "load average": os.getloadavg()[0],
+        })  # fmt: skip
+        return keys
+
+    def ycsb(self, system: System, servers: Servers, keys: int, title: str) -> None:
+        servers.fill_page_cache()
+        errors = 0.0
+        for letter, reads in (("C", 100), ("B", 95), ("A", 50)):
+            for zipfian in (True, False):
+                found = self.run(
+                    servers, keys=keys, value=self.options.value, connections=32, reads=reads, zipfian=zipfian
+                )
+                name = f"{letter} {'zipfian' if zipfian else 'uniform'}"
+                self.report.add(
+                    title,
+                    system,
+                    {
+                        f"{name}, requests/s": found["rate"],
+                        f"{name}, p99 ms": found["p99"],
+                        f"{name}, CPU us": found["cpu"],
+                    },
+                )
+                errors += found["errors"]
+        self.report.add(title, system, {"errors": errors, "peak RSS MiB": servers.proc_field("status", "VmHWM") >> 10})
+
+    def cold(self, system: System, servers: Servers, keys: int, title: str) -> None:
+        servers.drop_page_cache()
+        arguments = {
+            "keys": keys,
+            "value": self.options.value,
+            "reads": 0,
+            "connections": 4,
+            "depth": 64,
+            "combine": system.is_kvrocks,
+        }
+        self.report.add(title, system, self.beside_hot_reads(servers, servers.drop_page_cache, **arguments))
+
+    def delete(self, system: System, servers: Servers, keys: int, title: str) -> None:
+        value, kept = self.options.value, (keys + 9) // 10
+        found = self.load(servers, keys, value, system.is_kvrocks, mode="delete")
+        self.report.add(
+            title, system, {"deletes/s": found["rate"], "longest ms": found["longest"], "errors": found["errors"]}
+        )
+        if found["done"] != keys - kept:
+            raise CaseError(
+                f"only {found['done']:,} of {keys - kept:,} keys were deleted in time; raise --load-seconds"
+            )
+        rest, start, polls = kept * (KEY_BYTES + value), time.monotonic(), 0
+        while (
+            ratio := servers.disk_bytes() / rest
+        ) > SPACE_AIM and time.monotonic() < start + self.options.reclaim_seconds:
+            servers.require_running()
+            if polls % 10 == 0:
+                progress(f"  {polls:4} s after the deletes: {ratio:.2f} bytes on disk per remaining byte")
+            polls += 1
+            time.sleep(1)
+        self.report.add(title, system, {
+            "seconds waited": time.monotonic() - start,
+            "disk per remaining byte": ratio,
+            "disk GB": ratio * rest / 1e9,
+            "values verified": self.run(servers, keys=keys, value=value, connections=4, depth=16, deleted=True, seconds=1)["verified"],
+        })  # fmt: skip
+
+    def slow(self, system: System) -> None:
+        library, path = self.directory / "slow_reads.so", self.directory / "slow_reads.control"
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, SOURCES / "slow_reads.c"], check=True)
+        path.write_bytes(bytes(16))
+        env = {**os.environ, "LD_PRELOAD": str(library), "SLOW_READS_CONTROL": str(path)}
+        with ExitStack() as stack:
+            control = stack.enter_context(mmap.mmap(stack.enter_context(path.open("r+b")).fileno(), 16))
+            servers = self.start(stack, system, 3, ["--storage-cache-bytes=8MiB", "--storage-memtable-bytes=8MiB"], env)
+            keys = int(self.load(servers, self.options.keys, 1000)["done"])
+            servers.settle(self.options.settle_seconds)
+            struct.pack_into("Q", control, 0, 1000)
+            for name, reads, connections, depth in (
+                ("32 GET", 100, 32, 1),
+                ("32 SET", 0, 32, 1),
+                ("768 SET", 0, 12, 64),
+            ):
+                elections, delayed = servers.elections(), struct.unpack("QQ", control)[1]
+                figures = self.beside_hot_reads(
+                    servers,
+                    servers.require_running,
+                    keys=keys,
+                    value=1000,
+                    reads=reads,
+                    connections=connections,
+                    depth=depth,
+                )
+                figures |= {
+                    "elections": servers.elections() - elections,
+                    "delayed preads": struct.unpack("QQ", control)[1] - delayed,
+                }
+                self.report.add(f"three nodes, preads of 1 ms, {name} in flight", system, figures)
+            if struct.unpack("QQ", control)[1] == 0:
+                raise CaseError(
+                    "no pread was delayed, so the figures are invalid: the data is cached, or reads bypass the C library"
+                )
+
+    def memtable(self, systems: Sequence[System]) -> None:
+        """Runs the binaries in short turns, because the speed of a shared machine changes within seconds."""
+        keys, value = self.options.keys, 256
+        with ExitStack() as stack:
+            running = [(system, self.start(stack, system)) for system in systems]
+            for _, servers in running:
+                self.load(servers, keys, value)
+                servers.settle(self.options.settle_seconds)
+            for name, reads, depth in (("GET", 100, 1), ("GET", 100, 16), ("SET", 0, 1), ("SET", 0, 16)):
+                rounds: dict[str, list[Figures]] = {system.name: [] for system in systems}
+                for number in range(self.options.rounds):
+                    for system, servers in running[:: -1 if number % 2 else 1]:
+                        seconds = min(self.options.seconds, 1)
+                        rounds[system.name].append(
+                            self.run(
+                                servers,
+                                keys=keys,
+                                value=value,
+                                reads=reads,
+                                connections=50,
+                                depth=depth,
+                                seconds=seconds,
+                            )
+                        )
+                for system in systems:
+                    found, row = rounds[system.name], f"{name}, pipelines of {depth}"
+                    self.report.add(f"{keys:,} keys in the memtable, medians", system, {
+                        f"{row}, requests/s": statistics.median(figures["rate"] for figures in found),
+                        f"{row}, CPU us": statistics.median(figures["cpu"] for figures in found),
+                        f"{row}, errors": sum(figures["errors"] for figures in found),
+                    })  # fmt: skip
+
+
+def executable(text: str) -> str:
+    if path := shutil.which(text):
+        return os.path.abspath(path)
+    raise argparse.ArgumentTypeError(f"{text} is not an executable file")
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=executable)
+    parser.add_argument("cases", nargs="+", choices=[*LOADED_CASES, "slow", "memtable"], metavar="CASE")
+    parser.add_argument("--kvrocks", type=executable, help="also run the first four cases on this Kvrocks binary")
+    parser.add_argument("--before", type=executable, help="also run every case on this Flotilla binary")
+    parser.add_argument(
+        "--gb",
+        type=float,
+        nargs="+",
+        default=[3.0],
+        help="GB of keys and values; one load for each number (default: 3)",
+    )
+    parser.add_argument(
+        "--node-options",
+        default="",
+        metavar="TEXT",
+        help="options of `flotilla start`, as in --node-options='--workers=4'",
+    )
+    parser.add_argument(
+        "--dir",
+        type=Path,
+        help="parent of the data directories, on the disk to measure (default: the temporary directory)",
+    )
+    for name, kind, default, text in (
+        ("value", int, 1000, "bytes of a value in the first four cases"),
+        ("keys", int, 100_000, "number of keys in slow and memtable"),
+        ("rounds", int, 7, "rounds of memtable"),
+        ("seconds", float, 5, "duration of each workload in ycsb, cold and slow"),
+        ("load-seconds", float, 300, "time limit of a load, and of the deletes"),
+        ("settle-seconds", float, 30, "time limit of the background work after a load"),
+        ("reclaim-seconds", float, 300, "time limit of the wait for disk space"),
+    ):
+        parser.add_argument(f"--{name}", type=kind, default=default, metavar="N", help=f"{text} (default: {default})")
+    options = parser.parse_args()
+    if options.value < 16 or min(*options.gb, options.keys, options.rounds, options.seconds, options.load_seconds) <= 0:
+        parser.error(
+            "--value must be at least 16, and --gb, --keys, --rounds, --seconds and --load-seconds must be positive"
+        )
+    return options
+
+
+def main() -> int:
+    options = parse_options()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # Unwind, so that processes and files are removed.
+    builds = [System("flotilla", options.binary), *([System("before", options.before)] if options.before else [])]
+    peers = [System("kvrocks", options.kvrocks, is_kvrocks=True)] if options.kvrocks else []
+    failed = False
+    with tempfile.TemporaryDirectory(prefix="sustained-", dir=options.dir) as directory:
+        benchmark = Benchmark(options, Path(directory).resolve())
+        steps: list[tuple[Callable[..., None], tuple[object, ...]]] = []
+        if set(options.cases) & set(LOADED_CASES):
+            steps += [(benchmark.loaded_cases, (system, gb)) for gb in options.gb for system in builds + peers]
+        if "slow" in options.cases:
+            steps += [(benchmark.slow, (system,)) for system in builds]
+        if "memtable" in options.cases:
+            steps.append((benchmark.memtable, (builds,)))
+        try:
+            for step, arguments in steps:
+                try:
+                    step(*arguments)
+                except (CaseError, OSError) as error:
+                    progress(f"FAILED: {error}")
+                    failed = True
+        finally:
+            benchmark.report.print()
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,30 @@
+/* A library for LD_PRELOAD that delays pread, as a network volume does when the data exceeds the page cache.
+ *
+ * SLOW_READS_CONTROL names a file of two 64-bit words that sustained.py shares with all nodes: the delay in
+ * microseconds (0 turns it off), and the number of reads that were delayed. */
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+static uint64_t *control;
+
+__attribute__((constructor)) static void map_control(void) {
+    const char *path = getenv("SLOW_READS_CONTROL");
+    int file = path ? open(path, O_RDWR) : -1;
+    control = mmap(NULL, 2 * sizeof *control, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    if (control == MAP_FAILED) abort();
+    close(file);
+}
+
+ssize_t pread64(int file, void *buffer, size_t bytes, off64_t offset) {
+    uint64_t delay = control ? __atomic_load_n(&control[0], __ATOMIC_RELAXED) : 0;
+    if (delay) {
+        __atomic_fetch_add(&control[1], 1, __ATOMIC_RELAXED);
+        usleep(delay);
+    }
+    return syscall(SYS_pread64, file, buffer, bytes, offset);
+}
