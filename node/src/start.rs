@@ -28,7 +28,8 @@ use multiraft::NodeId;
 use node::{Node, Plan};
 use ports::Listeners;
 use signals::{Signals, Wish};
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -74,14 +75,35 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     ended
 }
 
-/// Makes a data directory that only its owner may enter; one that exists keeps the permissions it has.
+/// Creates a data directory that only its owner may enter, and makes its name durable. A directory that exists keeps
+/// its permissions.
 pub(crate) fn make_data_dir(path: &Path) -> io::Result<()> {
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty());
-    above.map_or(Ok(()), std::fs::create_dir_all)?;
-    match DirBuilder::new().mode(0o700).create(path) {
-        Err(_) if path.is_dir() => Ok(()),
-        made => made,
+    make_and_sync(path, |parent| File::open(parent)?.sync_all())
+}
+
+/// Creates `path`, and calls `sync` for its parent and for the parent of every other directory that it created.
+fn make_and_sync(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let created = path.ancestors().take_while(|it| !it.exists()).count();
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    match DirBuilder::new().mode(0o700).create(&path) {
+        Err(_) if path.is_dir() => {}
+        made => made?,
     }
+    if created == 0 {
+        // An operator, or a start that was killed, may have created the directory a moment ago. Its parent may be
+        // unreadable or on a read-only file system, which must not prevent a start.
+        let _ = path.parent().map(sync);
+        return Ok(());
+    }
+    for parent in path.ancestors().skip(1).take(created) {
+        match sync(parent) {
+            // A directory can be writable without being readable, and some file systems cannot sync directories.
+            Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
 }
 
 fn start_logging(options: &LogOptions) -> Result<(), Failure> {

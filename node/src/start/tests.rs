@@ -2,7 +2,7 @@
 
 use crate::exit::Code;
 use crate::options::{DevOptions, Layers, resolve_shared};
-use crate::start::{Cluster, make_data_dir};
+use crate::start::{Cluster, make_and_sync, make_data_dir};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
@@ -26,6 +26,24 @@ fn a_new_data_directory_is_its_owners_alone_and_an_old_one_is_left_as_it_is() {
     assert_eq!(mode(), 0o750);
     std::fs::write(directory.path().join("file"), "").unwrap();
     assert!(make_data_dir(&directory.path().join("file")).is_err());
+}
+
+#[test]
+fn the_name_of_every_new_directory_is_synced() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    let synced = || {
+        let mut parents = Vec::new();
+        let sync = |parent: &Path| {
+            parents.push(parent.to_owned());
+            Ok(())
+        };
+        make_and_sync(&root.join("a/b/c"), sync).unwrap();
+        parents
+    };
+    assert_eq!(synced(), [root.join("a/b"), root.join("a"), root.to_owned()]);
+    assert_eq!(synced(), [root.join("a/b")]);
+    assert!(make_and_sync(&root.join("d"), |_| Err(std::io::Error::other("a disk error"))).is_err());
 }
 
 /// Options with ports of their own.
