@@ -4,6 +4,8 @@ use crate::options::NodeOptions;
 use std::path::Path;
 
 const MIB: u64 = 1 << 20;
+/// Control groups of version 1 show the absence of a limit as a number close to `i64::MAX`.
+const UNLIMITED: u64 = 1 << 62;
 
 /// The program, its threads and buffers; and for each worker, the newest entries and the requests under way.
 const BASE: u64 = 48 * MIB;
@@ -78,14 +80,59 @@ fn own_limit() -> Option<u64> {
     limit(Path::new("/sys/fs/cgroup"), &groups)
 }
 
-/// The lowest limit of the process's control group and those above it: a container's, or a service's.
+/// Returns the lowest memory limit of the process's control group and its ancestors, in version 1 or 2. `groups` is the
+/// text of `/proc/self/cgroup`.
+///
+/// A container may see its own group as the root, although `groups` has the host's path. The root is an ancestor of
+/// every path, so its limit is still found.
 fn limit(root: &Path, groups: &str) -> Option<u64> {
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let of = |group: &Path| {
-        let text = std::fs::read_to_string(root.join(group).join("memory.max")).ok()?;
-        text.trim().parse().ok()
+    let of_line = |line: &str| {
+        let (controllers, own) = line.split_once(':')?.1.split_once(":/")?;
+        let ancestors = Path::new(own).ancestors();
+        if controllers.is_empty() {
+            let of_group = |group| number_in(&root.join(group).join("memory.max"), "");
+            return ancestors.filter_map(of_group).min();
+        }
+        controllers.split(',').find(|name| *name == "memory")?;
+        let directories = ancestors.map(|group| root.join(controllers).join(group));
+        directories.filter_map(|group| limit_of_version_1(&group)).min()
     };
-    Path::new(own).ancestors().filter_map(of).min()
+    groups.lines().filter_map(of_line).min()
+}
+
+/// Returns the limit of a control group of version 1. `memory.stat` includes the ancestors that a container cannot see.
+fn limit_of_version_1(group: &Path) -> Option<u64> {
+    let own = number_in(&group.join("memory.limit_in_bytes"), "");
+    let inherited = number_in(&group.join("memory.stat"), "hierarchical_memory_limit ");
+    own.into_iter()
+        .chain(inherited)
+        .filter(|limit| *limit < UNLIMITED)
+        .min()
+}
+
+/// Returns the number that follows `prefix` on a line of `file`.
+fn number_in(file: &Path, prefix: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    text.lines()
+        .find_map(|line| line.strip_prefix(prefix))?
+        .trim()
+        .parse()
+        .ok()
+}
+
+#[test]
+fn limits_of_version_1_count_in_nested_groups_and_in_containers() {
+    let root = tempfile::tempdir().unwrap();
+    let memory = root.path().join("memory");
+    std::fs::create_dir_all(memory.join("slice/service")).unwrap();
+    let set = |file: &str, text: &str| std::fs::write(memory.join(file), text).unwrap();
+    let nested = "5:cpu,cpuacct:/other\n4:memory:/slice/service\n0::/\n";
+    set("slice/service/memory.limit_in_bytes", "9223372036854771712\n");
+    assert_eq!(limit(root.path(), nested), None);
+    set("slice/memory.limit_in_bytes", "2000\n");
+    set("memory.stat", "cache 7\nhierarchical_memory_limit 3000\n");
+    assert_eq!(limit(root.path(), nested), Some(2000));
+    assert_eq!(limit(root.path(), "4:memory:/docker/1f\n"), Some(3000));
 }
 
 #[test]
