@@ -3,12 +3,14 @@
 
 pub(crate) mod audit;
 mod backlog;
+pub(crate) mod kept_log;
 pub mod local;
 pub mod merge;
 pub(crate) mod meta_sync;
 pub mod replicas;
 pub mod replicate;
 mod slow_disk;
+pub(crate) mod space_rejections;
 pub(crate) mod split;
 pub(crate) mod split_auto;
 pub(crate) mod split_journal;

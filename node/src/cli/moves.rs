@@ -3,9 +3,10 @@
 use super::connect::with_client;
 use super::ops;
 use super::order::{self, OrderArguments, WaitArguments};
-use super::output::Format;
+use super::output::{self, Format};
 use crate::balance::orders::{Change, Order};
 use crate::exit::Failure;
+use crate::meta::OperationState;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 
@@ -97,7 +98,19 @@ async fn begin(
     let Some(id) = awaited else {
         return Ok(());
     };
-    let look = async || ops::ended(client, id).await;
+    let mut shown = None;
+    let look = async || {
+        let operation = ops::one(client, id).await?;
+        let remark = operation.space_remark();
+        if let Some(remark) = remark
+            .as_ref()
+            .filter(|_| remark != shown && output != Format::Json)
+        {
+            output::remark(remark);
+        }
+        shown = remark;
+        Ok((operation.state != OperationState::Running).then_some(operation))
+    };
     let what = format!("operation {id}");
     let hint = format!("`flotilla ops wait {id}` waits again, `flotilla ops cancel {id}` gives it up");
     let ended = arguments.wait.until(&what, hint, ops::LOOK, look).await?;

@@ -184,7 +184,15 @@ async fn begin(
     }
     let mut shown = String::new();
     let look = async || {
-        let left = left(&order::picture(client).await?, node, wish)?;
+        let picture = order::picture(client).await?;
+        let short = picture
+            .running
+            .iter()
+            .find_map(|operation| operation.space_remark());
+        let left = left(&picture, node, wish)?.map(|left| match short {
+            Some(short) if wish != Wish::Drain => format!("{left}; {short}"),
+            _ => left,
+        });
         if let Some(left) = left
             .as_ref()
             .filter(|left| **left != shown && output != Format::Json)

@@ -94,7 +94,7 @@ async fn find(client: &Client, query: &Query) -> Result<Vec<Operation>, Failure>
     }
 }
 
-async fn one(client: &Client, id: u64) -> Result<Operation, Failure> {
+pub(super) async fn one(client: &Client, id: u64) -> Result<Operation, Failure> {
     let found = find(client, &Query::Operation { id }).await?;
     found.into_iter().next().ok_or_else(|| {
         Failure::new(
@@ -106,7 +106,7 @@ async fn one(client: &Client, id: u64) -> Result<Operation, Failure> {
 }
 
 /// An operation, if it has ended.
-pub(super) async fn ended(client: &Client, id: u64) -> Result<Option<Operation>, Failure> {
+async fn ended(client: &Client, id: u64) -> Result<Option<Operation>, Failure> {
     let operation = one(client, id).await?;
     Ok(Some(operation).filter(|operation| operation.state != OperationState::Running))
 }

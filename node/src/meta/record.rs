@@ -225,6 +225,15 @@ pub struct Operation {
 }
 
 impl Operation {
+    /// The start of the step of an operation whose new replica does not fit on its node. The node's ID follows.
+    pub(crate) const AWAITS_SPACE: &str = "waiting for disk space on node";
+
+    /// Returns a sentence for commands that wait, if the operation is waiting for disk space.
+    pub(crate) fn space_remark(&self) -> Option<String> {
+        let is_waiting = self.state == OperationState::Running && self.step.starts_with(Self::AWAITS_SPACE);
+        is_waiting.then(|| format!("range {} is {}", self.planned.group.0, self.step))
+    }
+
     /// Returns the step for display. The stored step of a finished merge does not name the ranges, and cannot
     /// change because replicas of all versions must write the same row.
     pub fn step_text(&self) -> String {

@@ -1,19 +1,22 @@
 //! What workers count, kept after each turn by the thread that took it, until a scrape asks for the sums.
 
 use super::{Raft, raise};
+use crate::ranges::space_rejections::{SpaceRejections, is_for_space};
 use crate::view::View;
 use multiraft::host::Observer;
-use multiraft::{Counters, GroupId, LeadershipChange, Refusals, Term, Turn};
+use multiraft::{Counters, GroupId, LeadershipChange, Refusals, ReplicaId, Term, Turn};
 use prometheus::Histogram;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 /// Hears of every turn. Who leads what goes to the view.
 pub(crate) struct Turns {
     view: View,
     totals: Vec<Totals>,
     seconds: Histogram,
+    pub(crate) space_rejections: Arc<SpaceRejections>,
 }
 
 /// One worker's counters, as far as metrics want them.
@@ -79,6 +82,7 @@ impl Turns {
             view: view.clone(),
             totals: (0..workers).map(|_| Totals::default()).collect(),
             seconds: raft.turn_duration.clone(),
+            space_rejections: Arc::default(),
         }
     }
 
@@ -103,6 +107,21 @@ impl Turns {
             &raft.snapshots_installed,
             sum(|totals| &totals.snapshots_installed),
         );
+    }
+
+    fn note_failed_snapshot(&self, group: GroupId, peer: ReplicaId, why: &str) {
+        if why.starts_with("not sent") {
+            tracing::debug!(%group, %peer, why, "a snapshot is sent later");
+        } else if !is_for_space(why) {
+            tracing::warn!(%group, %peer, why, "a snapshot did not get to its replica; another one will be sent");
+        } else if let Some(waiting) = self.space_rejections.record(group, peer, Instant::now()) {
+            let range = self.view.of(group);
+            let to_node = range.and_then(|range| range.replicas.get(&peer).map(|node| node.0));
+            tracing::warn!(
+                %group, %peer, to_node, waiting, why,
+                "a node rejected a snapshot for lack of disk space; the replica waits until that node has more"
+            );
+        }
     }
 
     /// Proposals and appends that were refused because the log or the memtables were full.
@@ -153,19 +172,15 @@ impl Observer for Turns {
         }
         *totals.refusals.lock().unwrap_or_else(PoisonError::into_inner) = counters.refusals;
         totals.count_handovers(turn);
-        warn(turn);
+        for (group, peer, why) in &turn.snapshots_failed {
+            self.note_failed_snapshot(*group, *peer, why);
+        }
+        warn_of_lapses(turn);
         self.view.note_leaders(turn);
     }
 }
 
-fn warn(turn: &Turn) {
-    for (group, peer, why) in &turn.snapshots_failed {
-        if why.starts_with("not sent") {
-            tracing::debug!(%group, %peer, why, "a snapshot is sent later");
-            continue;
-        }
-        tracing::warn!(%group, %peer, why, "a snapshot did not get to its replica; another one will be sent");
-    }
+fn warn_of_lapses(turn: &Turn) {
     for (group, node, lapse) in &turn.lapses {
         let node = node.map_or(0, |node| node.0);
         tracing::error!(%group, node, "{lapse}: some disk of this range's nodes went back to an older state");
@@ -175,7 +190,6 @@ fn warn(turn: &Turn) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use multiraft::ReplicaId;
 
     /// Replays changes, each a term and a leader, on replica 1. Returns the number of handovers.
     fn handovers(changes: &[(u64, Option<u64>)]) -> usize {

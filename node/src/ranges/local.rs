@@ -6,6 +6,7 @@ use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
 use crate::cluster::{gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use crate::ranges::space_rejections::SpaceRejections;
 use multiraft::host::{Failure, Rafts};
 use multiraft::{GroupId, MemberChange, NodeId, ReplicaId, Status};
 use std::collections::BTreeSet;
@@ -38,6 +39,10 @@ pub trait Local {
     fn full(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
+    /// Returns `true` if `replica` recently rejected a snapshot for lack of disk space.
+    fn lacks_space(&self, _group: GroupId, _replica: ReplicaId) -> bool {
+        false
+    }
     /// Whether this one of them says that it has a link to each of the others.
     fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
 }
@@ -50,6 +55,7 @@ pub(crate) struct Process {
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
     /// Hears who votes: every group is looked at when it gets its leader here, and after each change of its members.
     pub(crate) notes: Arc<Notes>,
+    pub(crate) space_rejections: Arc<SpaceRejections>,
 }
 
 impl Local for Process {
@@ -91,6 +97,10 @@ impl Local for Process {
             .iter()
             .filter(|(_, heard)| heard.condition.faults & Fault::FullDisk as u8 != 0);
         full.map(|(node, _)| *node).collect()
+    }
+
+    fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.space_rejections.contains(group, replica, Instant::now())
     }
 
     async fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> bool {

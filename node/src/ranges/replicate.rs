@@ -84,6 +84,8 @@ struct Task {
     hand_overs: u32,
     /// When that was last.
     asked: Option<Instant>,
+    /// The node that was last reported as lacking the disk space for its replica.
+    short_node: Option<NodeId>,
 }
 
 impl Task {
@@ -234,7 +236,10 @@ impl<L: Local> Replicator<L> {
                     self.take(group, &status, &mut task, operation.as_ref(), step)
                         .await
                 }
-                false => Err("it took too long: a replica does not catch up".to_owned()),
+                false => Err(match task.short_node {
+                    Some(node) => format!("it took too long: node {} lacks disk space", node.0),
+                    None => "it took too long: a replica does not catch up".to_owned(),
+                }),
             };
             if let Err(why) = taken {
                 tracing::debug!(%group, %why, "its replicas are changed later");
@@ -331,8 +336,7 @@ impl<L: Local> Replicator<L> {
         let changes = match step {
             Step::Nothing | Step::Nobody => return Ok(()),
             Step::Wait => {
-                self.tell(task, operation, "it catches up, or its members change")
-                    .await;
+                self.report_wait(group, status, task, operation).await;
                 return Ok(());
             }
             Step::End(ending, why) => {
@@ -383,6 +387,38 @@ impl<L: Local> Replicator<L> {
         task.told = None;
         self.tell(task, operation, done).await;
         Ok(())
+    }
+
+    /// Reports why the operation waits. The start and the end of a wait for disk space are reported at once.
+    async fn report_wait(
+        &self,
+        group: GroupId,
+        status: &Status,
+        task: &mut Task,
+        operation: Option<&Operation>,
+    ) {
+        let full = self.local.full();
+        let mut behind = status
+            .peers
+            .iter()
+            .filter(|peer| peer.sending != Sending::Pipeline);
+        let short_node = behind.find_map(|peer| {
+            let node = *status.membership.nodes.get(&peer.id)?;
+            let is_learner = status.membership.learners.contains(&peer.id);
+            (is_learner && (full.contains(&node) || self.local.lacks_space(group, peer.id))).then_some(node)
+        });
+        if std::mem::replace(&mut task.short_node, short_node) != short_node {
+            task.told = None;
+        }
+        let step = match short_node {
+            Some(node) => format!(
+                "{} {}, which cannot store the snapshot",
+                Operation::AWAITS_SPACE,
+                node.0
+            ),
+            None => "it catches up, or its members change".to_owned(),
+        };
+        self.tell(task, operation, &step).await;
     }
 
     /// Only for those who watch, and so that nobody takes the operation for stuck.

@@ -30,6 +30,7 @@ use crate::metrics::turns::Turns;
 use crate::metrics::{Api, Identity, Metrics};
 use crate::options::NodeOptions;
 use crate::ranges::audit::Auditor;
+use crate::ranges::kept_log::LogTrimmer;
 use crate::ranges::local::Process;
 use crate::ranges::merge::{self, Merger, Remover};
 use crate::ranges::meta_sync::{self, MetaSync};
@@ -577,6 +578,12 @@ impl Core {
         };
         let step_aside = self.step_aside(options, &auto_split.metrics);
         let scheduler = self.scheduler(gatherer);
+        let trimmer = LogTrimmer {
+            view: self.view.clone(),
+            rafts: self.host.rafts(),
+            store: Arc::downgrade(&self.store),
+            heartbeats: self.told.heartbeats.subscribe(),
+        };
         runtime.spawn(async move {
             tokio::select! {
                 () = replicator.run() => {}
@@ -585,6 +592,7 @@ impl Core {
                 () = scheduler.run() => {}
                 () = step_aside.run() => {}
                 () = remover.run() => {}
+                () = trimmer.run() => {}
                 () = until => {}
             }
         });
@@ -753,6 +761,7 @@ impl Core {
                 transport: Arc::downgrade(&self.transport),
                 heartbeats: self.told.heartbeats.subscribe(),
                 notes: self.told.notes.clone(),
+                space_rejections: self.turns.space_rejections.clone(),
             },
             fleet: self.told.fleet.subscribe(),
             placement: self.told.placement.subscribe(),
