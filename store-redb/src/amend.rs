@@ -10,11 +10,12 @@ use crate::limits::AMEND_RING_BYTES;
 use crate::offline::{CACHE_BYTES, Medium, Offline};
 use crate::options::{Identity, Options};
 use crate::recover::open_error;
+use crate::runs::{Access as Reading, Cursor, Depth, Direction, KeyRange};
 use crate::slot::Slot;
 use crate::span::{Piece, Places, Span};
 use crate::state::KeySpan;
 use crate::store::{Opened, Store};
-use crate::tables::{Base, Broken};
+use crate::tables::Broken;
 use bytes::Bytes;
 use multiraft::{GroupId, LogBatch, ReplicaId, RestoredGroup};
 use std::collections::BTreeMap;
@@ -77,9 +78,12 @@ impl Offline {
             index.groups.get(&group).and_then(|log| log.places.slot_of(key))
         };
         let Some(slot) = slot else { return Ok(None) };
-        let base = self.engine.memory(0).base.clone();
-        let base = base.expect("an open file has a state");
-        base.get(&slot.key(key)).map_err(open_error)
+        let version = Arc::clone(self.engine.memory(0).version());
+        let value = self
+            .engine
+            .runs
+            .get(&version, &slot.key(key), Depth::Whole, Reading::Blocking);
+        Ok(value.map_err(open_error)?.map(|value| value.bytes))
     }
 
     /// All keys of a span that a group has, with their values, as of the last checkpoint. For spans that hold little.
@@ -93,12 +97,10 @@ impl Offline {
             .groups
             .get(&group)
             .map(|log| Arc::clone(&log.places));
-        let base = self.engine.memory(0).base.clone();
-        let base = base.expect("an open file has a state");
         let mut rows = BTreeMap::new();
         if let (Some(span), Some(places)) = (span, places) {
             for piece in places.within(&span) {
-                read_piece(&base, &piece, &mut rows).map_err(open_error)?;
+                read_piece(&self.engine, &piece, &mut rows).map_err(open_error)?;
             }
         }
         Ok(rows)
@@ -139,12 +141,18 @@ impl Engine {
     }
 }
 
-fn read_piece(base: &Base, piece: &Piece, rows: &mut BTreeMap<Bytes, Bytes>) -> Result<(), Broken> {
-    let (lower, upper) = (piece.span.lower(piece.slot), piece.span.upper(piece.slot));
-    for row in base.data.range(&lower[..]..&upper[..])? {
-        let (key, row) = row?;
-        let value = base.value(key.value(), row.value())?;
-        rows.insert(Bytes::copy_from_slice(Slot::user_key(key.value())?), value);
+fn read_piece(engine: &Engine, piece: &Piece, rows: &mut BTreeMap<Bytes, Bytes>) -> Result<(), Broken> {
+    let runs = &engine.runs;
+    let mut cursor = Cursor::new(
+        &runs.view()?.version,
+        KeyRange::of(piece),
+        Direction::Forward,
+        Reading::Bulk,
+    );
+    while cursor.advance(runs)? {
+        if let Some(value) = cursor.read(runs, Depth::Whole)? {
+            rows.insert(Bytes::copy_from_slice(Slot::user_key(cursor.key())?), value.bytes);
+        }
     }
     Ok(())
 }

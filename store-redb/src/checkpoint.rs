@@ -1,22 +1,19 @@
-//! Checkpoints: one consistent cut of all workers goes to redb in one transaction, then the ring's tail advances.
+//! Checkpoints: one consistent cut of all workers is flushed as extents and published in one commit, then the ring's tail advances.
 //! The tail follows one cut behind: entries get a whole interval to be truncated before they are copied to the cold
 //! table. Also the last checkpoint of a clean stop, which leaves the log as it is.
 
 use crate::codec::put_varint;
+use crate::commit::Publication;
 use crate::engine::{Engine, lock};
 use crate::group_log::{LogIndex, Placed};
-use crate::header::{Position, Remembered};
-use crate::limits::{BRIEF_BYTES, BRIEF_ROWS, CUT_SHARE, SPACE_INTERVAL};
+use crate::header::Position;
+use crate::limits::{BRIEF_BYTES, BRIEF_ROWS, CUT_SHARE, PAGE_BYTES, SPACE_INTERVAL};
 use crate::memory::{Frozen, Memory, Size};
-use crate::slots::Chores;
+use crate::runs::NewExtent;
 use crate::span::{Piece, Places};
-use crate::state_file::{COMMITS, StateFile};
-use crate::tables::{
-    Base, Broken, CHUNKS, COLD, DATA, DataWriter, GROUPS, IDENTITY, IDENTITY_KEY, TOMBSTONES, cold_key,
-    group_key, seal,
-};
+use crate::tables::{Broken, COLD, GROUPS, TOMBSTONES, cold_key, group_key, seal};
 use multiraft::{Completion, CutId, EntryId, GroupId, GroupRow, Index, ReplicaId};
-use redb::{Durability, WriteTransaction};
+use redb::WriteTransaction;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::ops::Range;
@@ -153,31 +150,37 @@ impl Engine {
 
     /// Writes the checkpoint for which all workers froze. False: there is none.
     pub(crate) fn checkpoint_once(&self) -> bool {
-        let is_ready = lock(&self.cuts).is_ready();
-        if !is_ready || !self.may_checkpoint(&self.frozen()) {
+        if !lock(&self.cuts).is_ready() {
             return false;
         }
+        self.abort_overdue_snapshots();
+        let frozen = self.frozen();
+        let Some(extents) = self.flush_if_it_fits(&frozen) else {
+            return false;
+        };
         let Some(mut rows) = lock(&self.cuts).take_ready() else {
             return false;
         };
-        self.abort_overdue_snapshots();
         self.check_rows(&rows);
-        let frozen = self.frozen();
+        let spare = self.read_free_space().saturating_sub(self.needed_for_deletes());
+        let tail = lock(&self.ring).tail();
         let moved = moved(&frozen);
         let plan = {
             let mut index = lock(&self.index);
             for rows in &mut rows {
                 rows.retain(|row| index.froze(row, moved.get(&row.group)));
             }
-            index.plan(None)
+            // If the entries that peers still need do not fit into the cold table, they stay in the ring.
+            let holds_tail = index.spill_bound() > spare;
+            self.space.is_blocked.fetch_or(holds_tail, Ordering::Relaxed);
+            index.plan(holds_tail.then_some(tail))
         };
         self.log_bytes_since_cut.store(0, Ordering::Relaxed);
-        let mut chores = self.take_chores();
-        if !self.store(&plan, &frozen, &mut chores) {
+        if !self.store(&plan, &extents) {
             return false;
         }
         self.advance_tail(&plan);
-        self.finish_chores(chores);
+        self.wake_upkeep();
         for (worker, rows) in rows.into_iter().enumerate() {
             let rows = rows
                 .into_iter()
@@ -222,20 +225,41 @@ impl Engine {
             .collect()
     }
 
-    /// Makes the plan and the frozen data durable, and lets reads see them there. False: a stop did not wait for it.
-    fn store(&self, plan: &Plan, frozen: &[Arc<Frozen>], chores: &mut Chores) -> bool {
-        match self.commit_checkpoint(plan, frozen, chores) {
-            _ if self.state.is_cut_off() => return false,
-            Ok(()) => {}
-            Err(broken) => self.broken("write a checkpoint", broken),
+    /// Writes the frozen memtables as extents. Returns `None` if there is no disk space, or if a stop did not wait.
+    fn flush_if_it_fits(&self, frozen: &[Arc<Frozen>]) -> Option<Vec<NewExtent>> {
+        let mut size = Size::default();
+        frozen.iter().for_each(|frozen| size += frozen.table.size);
+        if !self.may_flush(size) {
+            return None;
         }
-        self.read_newest(|memory, base| {
-            memory.base = Some(base);
+        let extents = self.outcome("write a checkpoint", self.flush(frozen));
+        self.space
+            .is_blocked
+            .fetch_or(extents.is_none(), Ordering::Relaxed);
+        extents
+    }
+
+    /// Makes the plan and the extents durable, and lets reads see them. Returns `false` if a stop did not wait for it. The
+    /// caller still holds the frozen memtables, so that no worker has to free them.
+    fn store(&self, plan: &Plan, extents: &[NewExtent]) -> bool {
+        let change = |next: &mut Publication| {
+            next.version.add(&self.runs, extents)?;
+            (next.remembered.tail, next.remembered.reflected) = (plan.bound, plan.reflected);
+            self.write_cold(&next.transaction, plan)?;
+            write_rows(&next.transaction, plan)?;
+            write_tombstones(&next.transaction, plan)
+        };
+        let forget_frozen = |memory: &mut Memory| {
             let frozen = memory.frozen.take();
             self.memtable_stored(frozen.map(|frozen| frozen.table.size).unwrap_or_default());
-        });
-        self.counters.checkpoints.fetch_add(1, Ordering::Relaxed);
-        true
+        };
+        let published = self.writer().publish(change, forget_frozen);
+        let is_stored = self.outcome("write a checkpoint", published).is_some();
+        self.space.note_freed(PAGE_BYTES); // at least the old rows
+        self.counters
+            .checkpoints
+            .fetch_add(u64::from(is_stored), Ordering::Relaxed);
+        is_stored
     }
 
     /// Whether a last checkpoint of this size takes too long for the stop.
@@ -243,67 +267,13 @@ impl Engine {
         self.is_hurried.load(Ordering::Relaxed) && (size.entries > BRIEF_ROWS || size.bytes > BRIEF_BYTES)
     }
 
-    /// Every worker's reads see what was committed last: `switch` changes the base, and what goes with it.
-    pub(crate) fn read_newest(&self, switch: impl Fn(&mut Memory, Arc<Base>)) {
-        let base = self.begin_read().and_then(|transaction| Base::open(&transaction));
-        let base = match base {
-            Ok(base) => Arc::new(base),
-            Err(_) if self.state.is_cut_off() => return, // nobody reads any more
-            Err(broken) => self.broken("read a checkpoint", broken),
-        };
-        for worker in 0..self.options.workers {
-            switch(&mut self.memory(worker), Arc::clone(&base));
-        }
-    }
-
-    /// A transaction that is durable once it is committed, and that a restart need not check. Only the checkpointer
-    /// begins one.
-    pub(crate) fn begin_write(&self) -> Result<WriteTransaction, Broken> {
-        COMMITS.set(true);
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
-        let database = database.as_ref().ok_or(redb::Error::DatabaseClosed)?;
-        let mut transaction = database.begin_write()?;
-        transaction.set_durability(Durability::Immediate)?;
-        transaction.set_quick_repair(true);
-        Ok(transaction)
-    }
-
-    /// Commits a transaction of `begin_write`, with the next identity row.
-    pub(crate) fn commit(
-        &self,
-        transaction: WriteTransaction,
-        change: impl FnOnce(&mut Remembered),
-    ) -> Result<(), Broken> {
-        let mut next = lock(&self.remembered).clone();
-        (next.incarnation, next.commits) = (self.incarnation, next.commits + 1);
-        change(&mut next);
-        put_identity(&transaction, &next.encode())?;
-        transaction.commit()?;
-        *lock(&self.remembered) = next;
-        Ok(())
-    }
-
-    fn commit_checkpoint(
-        &self,
-        plan: &Plan,
-        frozen: &[Arc<Frozen>],
-        chores: &mut Chores,
-    ) -> Result<(), Broken> {
-        let transaction = self.begin_write()?;
-        write_data(&transaction, frozen, chores, &self.state)?;
-        self.write_cold(&transaction, plan)?;
-        write_rows(&transaction, plan)?;
-        write_tombstones(&transaction, plan)?;
-        self.commit(transaction, |row| {
-            (row.tail, row.reflected) = (plan.bound, plan.reflected)
-        })
-    }
-
     fn write_cold(&self, transaction: &WriteTransaction, plan: &Plan) -> Result<(), Broken> {
         let mut cold = transaction.open_table(COLD)?;
         for (group, indexes) in &plan.remove {
             for index in indexes.clone() {
-                cold.remove(&cold_key(*group, Index(index)))?;
+                let old = cold.remove(&cold_key(*group, Index(index)))?;
+                self.space
+                    .note_freed(old.map_or(0, |old| old.value().len() as u64));
             }
         }
         for (group, index, placed) in &plan.spill {
@@ -329,15 +299,17 @@ impl Engine {
     pub(crate) fn checkpoint_until_stopped(&self) {
         loop {
             self.space.is_blocked.store(false, Ordering::Relaxed);
-            while self.checkpoint_once() || (!self.is_stopping() && self.tidy_once()) {}
+            while self.checkpoint_once() && !self.space.is_blocked.load(Ordering::Relaxed) {}
             self.look_at_space();
             let cuts = lock(&self.cuts);
             if self.is_stopping() {
                 return;
             }
             let is_blocked = self.space.is_blocked.load(Ordering::Relaxed);
-            if is_blocked || (!cuts.is_ready() && !self.has_chores()) {
-                let waited = self.cut_ready.wait_timeout(cuts, SPACE_INTERVAL);
+            if is_blocked || !cuts.is_ready() {
+                // A blocked thread pauses even if a cut is ready, because a full ring wants one cut after another.
+                let waits = |cuts: &mut Cuts| !self.is_stopping() && (is_blocked || !cuts.is_ready());
+                let waited = self.cut_ready.wait_timeout_while(cuts, SPACE_INTERVAL, waits);
                 let (cuts, waited) = waited.unwrap_or_else(PoisonError::into_inner);
                 drop(cuts);
                 if waited.timed_out() {
@@ -351,7 +323,10 @@ impl Engine {
     /// state machine did not say up to where its state goes, a split is younger than its groups' rows or was not replayed,
     /// or there is no disk space or no time: the next start applies it again.
     pub(crate) fn final_checkpoint(&self) -> bool {
-        if self.state.is_cut_off() || self.is_too_long(self.memtable_size()) || !self.may_close() {
+        if self.state.is_cut_off()
+            || self.is_too_long(self.memtable_size())
+            || !self.may_flush(self.memtable_size())
+        {
             return false;
         }
         let cut = self.begin_final_cut();
@@ -378,7 +353,10 @@ impl Engine {
             }
             index.plan(Some(tail))
         };
-        !self.is_too_long(plan.size()) && self.store(&plan, &frozen, &mut Chores::default())
+        !self.is_too_long(plan.size())
+            && self
+                .flush_if_it_fits(&frozen)
+                .is_some_and(|extents| self.store(&plan, &extents))
     }
 
     fn begin_final_cut(&self) -> CutId {
@@ -415,6 +393,7 @@ impl Plan {
         Size {
             entries: self.spill.len() as u64 + removed.sum::<u64>(),
             bytes: self.spill.iter().map(|(.., placed)| placed.length() as u64).sum(),
+            ..Size::default()
         }
     }
 }
@@ -490,6 +469,24 @@ impl LogIndex {
             log.applied = log.applied.max(progress.applied.unwrap_or_default());
             log.is_dirty = true;
         }
+    }
+
+    /// Returns an upper bound of the disk space for the entries that the next checkpoint would copy to the cold table. redb
+    /// may leave half of a page empty.
+    fn spill_bound(&self) -> u64 {
+        const ROW_BYTES: u64 = 32;
+        let entries = self.groups.values().flat_map(|log| {
+            let indexes = log
+                .before(self.captured)
+                .into_iter()
+                .flat_map(|range| range.start().0..=range.end().0);
+            indexes
+                .filter_map(|at| log.placed(Index(at)))
+                .filter(|placed| !placed.is_cold())
+        });
+        entries
+            .map(|placed| 2 * (placed.length() as u64 + ROW_BYTES))
+            .sum()
     }
 
     /// Decides what must be written so that everything before `bound` (or before the place that the last checkpoint
@@ -581,27 +578,6 @@ fn stale(old: Option<(Index, Index)>, new: Option<(Index, Index)>) -> impl Itera
     [before, after].into_iter().filter(|range| !range.is_empty())
 }
 
-pub(crate) fn write_data(
-    transaction: &WriteTransaction,
-    frozen: &[Arc<Frozen>],
-    chores: &mut Chores,
-    file: &StateFile,
-) -> Result<(), Broken> {
-    let mut writer = DataWriter {
-        data: transaction.open_table(DATA)?,
-        chunks: transaction.open_table(CHUNKS)?,
-    };
-    let mut slots: Vec<_> = frozen.iter().flat_map(|frozen| &frozen.table.slots).collect();
-    slots.sort_by_key(|(slot, _)| **slot); // stable: what two workers hold of one slot has no key in common
-    for (slot, pairs) in slots {
-        for (key, value) in pairs {
-            file.check()?; // with a large cache redb would not notice for long
-            writer.write(&slot.key(key), value.as_deref())?;
-        }
-    }
-    chores.run(&mut writer)
-}
-
 fn write_rows(transaction: &WriteTransaction, plan: &Plan) -> Result<(), Broken> {
     let mut table = transaction.open_table(GROUPS)?;
     for (group, _, row) in &plan.rows {
@@ -622,15 +598,6 @@ fn write_tombstones(transaction: &WriteTransaction, plan: &Plan) -> Result<(), B
         put_varint(&mut row, lowest.0);
         table.insert(&key, seal(&key, &row).as_slice())?;
     }
-    Ok(())
-}
-
-/// Writes the identity row.
-pub(crate) fn put_identity(transaction: &WriteTransaction, row: &[u8]) -> Result<(), Broken> {
-    let row = seal(IDENTITY_KEY, row);
-    transaction
-        .open_table(IDENTITY)?
-        .insert(IDENTITY_KEY, row.as_slice())?;
     Ok(())
 }
 

@@ -166,6 +166,9 @@ impl Engine {
         for tombstone in batch.tombstones {
             queue.put_event(Event::Removed(tombstone), bytes_max);
         }
+        let entries = batch.writes.iter().flat_map(|write| write.entries.iter());
+        let appended = entries.map(|entry| entry.cost() as u64).sum();
+        self.space.appended.fetch_add(appended, Ordering::Relaxed);
         queue.submitted[worker] += 1;
         queue.waiting_since.get_or_insert_with(Instant::now);
         queue.last().acknowledgements.push(Acknowledgement {
@@ -332,9 +335,10 @@ impl Engine {
 
     /// The committer's thread: ends when the store stops and nothing waits, or nothing can be written any more.
     pub(crate) fn commit_until_stopped(&self) {
+        let mut throttle = Throttle::default();
         loop {
             match self.commit_once() {
-                Committed::One => {}
+                Committed::One => throttle.after_record(self),
                 Committed::Idle => {
                     let mut queue = lock(&self.queue);
                     while queue.is_empty() {
@@ -370,6 +374,41 @@ impl Engine {
                 .unwrap_or_else(std::sync::PoisonError::into_inner);
         }
         true
+    }
+}
+
+/// Slows the log down while flushes or merges are behind. After a pause, all records that wait are written without another
+/// one, so a vote waits for one pause at most.
+#[derive(Debug, Default)]
+struct Throttle {
+    /// The bytes of the log for which the thread has paused, or did not have to.
+    paid_bytes: u64,
+    /// The records that are still to be written after the last pause.
+    exempt_records: usize,
+}
+
+impl Throttle {
+    /// A shorter pause is saved up, because the system cannot sleep that precisely.
+    const PAUSE_MIN: Duration = Duration::from_micros(500);
+
+    fn after_record(&mut self, engine: &Engine) {
+        self.exempt_records = self.exempt_records.saturating_sub(1);
+        if self.exempt_records > 0 {
+            return;
+        }
+        let written = engine.counters.log_bytes.load(Ordering::Relaxed);
+        let pause = engine.throttle_pause(written - self.paid_bytes);
+        if pause >= Throttle::PAUSE_MIN && !engine.is_stopping() {
+            std::thread::sleep(pause); // pace: back-pressure
+            engine
+                .counters
+                .throttled_micros
+                .fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
+            self.exempt_records = lock(&engine.queue).records.len();
+        } else if !pause.is_zero() {
+            return;
+        }
+        self.paid_bytes = written;
     }
 }
 

@@ -5,12 +5,12 @@
 //! it, and a direct write drops the cached pages of its range before and after.
 
 use crate::limits::{BLOCK_BYTES, DIRECT_BUFFERS_KEPT, DIRECT_BYTES_MAX};
-use rustix::fs::{Mode, OFlags, fcntl_getfl, open};
-use rustix::io::{Errno, ReadWriteFlags, pread, pwritev2};
+use crate::system;
+use rustix::io::{Errno, pread};
 use std::fmt;
 use std::fs::File;
-use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -27,10 +27,8 @@ pub(crate) struct Direct {
 impl Direct {
     /// `None` where the file system has no such writes, or the file cannot be opened again.
     pub(crate) fn beside(file: &File) -> Option<Direct> {
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let flags = (fcntl_getfl(file).ok()? & OFlags::RWMODE) | OFlags::DIRECT | OFlags::CLOEXEC;
         Some(Direct {
-            file: open(path, flags, Mode::empty()).ok()?,
+            file: system::open_direct(file)?,
             refused: AtomicBool::new(false),
             spare: Mutex::default(),
         })
@@ -69,7 +67,7 @@ impl Direct {
     /// A short write is done again from its first byte, with everything: the rest may not be aligned.
     fn write_all(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
         loop {
-            match pwritev2(&self.file, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC) {
+            match system::write_durably(&self.file, data, offset) {
                 Ok(written) if written == data.len() => return Ok(true),
                 Ok(_) => return Ok(false),
                 Err(Errno::INTR) => {}

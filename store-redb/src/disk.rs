@@ -2,12 +2,12 @@
 //! `FileDisk` is a file; `testing::SimDisk` loses what was not synced. No layout is known here.
 
 use crate::direct::Direct;
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fstatvfs};
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use crate::system;
+use rustix::fs::fstatvfs;
+use rustix::io::Errno;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,6 +48,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Makes a range read as zeros and gives its space back, without changing the length. Asked only of a disk that holds
     /// both state and log.
     fn clear(&self, range: Range<u64>) -> io::Result<()>;
+    /// Returns the space of a range that holds nothing of value to the medium, without changing the length. The range may
+    /// read as anything afterwards. The default fails with `ErrorKind::Unsupported`, and the state file then never shrinks.
+    fn punch(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Makes everything written before durable.
     fn sync(&self) -> io::Result<()>;
     /// Makes at least the length durable, and what was written to the range.
@@ -117,7 +122,7 @@ impl FileDisk {
     fn write_dsync(&self, mut offset: u64, mut data: &[u8]) -> io::Result<bool> {
         let start = offset;
         while !data.is_empty() {
-            match pwritev2(&self.file, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC) {
+            match system::write_durably(&self.file, data, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     data = &data[written..];
@@ -177,12 +182,11 @@ impl Disk for FileDisk {
     }
 
     fn clear(&self, range: Range<u64>) -> io::Result<()> {
-        let length = range.end.saturating_sub(range.start);
-        if length == 0 {
-            return Ok(());
-        }
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        Ok(fallocate(&self.file, flags, range.start, length)?)
+        system::punch_hole(&self.file, range)
+    }
+
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        system::punch_hole(&self.file, range)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -202,13 +206,7 @@ impl Disk for FileDisk {
     }
 
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
-        let length = range.end.saturating_sub(range.start);
-        Ok(fallocate(
-            &self.file,
-            FallocateFlags::empty(),
-            range.start,
-            length,
-        )?)
+        system::allocate(&self.file, range)
     }
 
     fn write_out(&self) -> io::Result<()> {
@@ -216,8 +214,6 @@ impl Disk for FileDisk {
     }
 
     fn forget(&self, range: Range<u64>) {
-        let length = NonZeroU64::new(range.end.saturating_sub(range.start));
-        // A hint: a file system that does not take it loses nothing.
-        let _ = fadvise(&self.file, range.start, length, Advice::DontNeed);
+        system::drop_from_cache(&self.file, range);
     }
 }

@@ -1,7 +1,8 @@
 //! What the threads of a store, the workers' parts and its public face (`store.rs`) share, and how a failure ends the process.
-//! The steps themselves are in `committer`, `fetcher`, `checkpoint` and `recover`.
+//! The steps themselves are in `committer`, `fetcher`, `checkpoint`, `upkeep`, `loads` and `recover`.
 
 use crate::checkpoint::Cuts;
+use crate::commit::ReadHolds;
 use crate::committer::Queue;
 use crate::error::ExitReason;
 use crate::fetcher::Fetches;
@@ -10,17 +11,20 @@ use crate::guard::Guard;
 use crate::header::{Position, Remembered};
 use crate::install::Stagings;
 use crate::limits::HANG_STEPS;
+use crate::loads::Loads;
 use crate::log_file::LogFile;
 use crate::memory::{Memory, Size};
 use crate::options::Options;
 use crate::pair::Pair;
 use crate::ring::Ring;
+use crate::runs::Runs;
 use crate::scrub::Scrub;
 use crate::slot::Slot;
 use crate::snapshot::Readers;
 use crate::space::Watch;
 use crate::state_file::StateFile;
 use crate::tables::Broken;
+use crate::upkeep::Upkeep;
 use multiraft::{Completion, CompletionSink};
 use redb::Database;
 use std::fmt;
@@ -71,6 +75,14 @@ pub(crate) struct Counters {
     pub(crate) checkpoints: AtomicU64,
     pub(crate) fetched: AtomicU64,
     pub(crate) spilled: AtomicU64,
+    pub(crate) flushed_bytes: AtomicU64,
+    pub(crate) merged_bytes: AtomicU64,
+    pub(crate) staged_bytes: AtomicU64,
+    pub(crate) merges: AtomicU64,
+    pub(crate) sweeps: AtomicU64,
+    pub(crate) swept_bytes: AtomicU64,
+    pub(crate) loads: AtomicU64,
+    pub(crate) throttled_micros: AtomicU64,
     pub(crate) scrub_passes: AtomicU64,
     pub(crate) scrub_bytes: AtomicU64,
     pub(crate) scrub_errors: AtomicU64,
@@ -91,11 +103,15 @@ pub(crate) struct Engine {
     pub(crate) scrub: Mutex<Scrub>,
     /// The store stops.
     pub(crate) scrub_wake: Condvar,
+    /// Held during a transaction that writes to the state file.
+    pub(crate) state_writer: Mutex<()>,
     pub(crate) readers: Mutex<Readers>,
+    pub(crate) runs: Runs,
+    pub(crate) read_holds: ReadHolds,
     /// `None` once closed.
     pub(crate) database: RwLock<Option<Database>>,
     pub(crate) cuts: Mutex<Cuts>,
-    /// Every worker froze, or there are chores, or the store stops.
+    /// Every worker froze, or the store stops.
     pub(crate) cut_ready: Condvar,
     pub(crate) stagings: Mutex<Stagings>,
     /// Staged rows became durable, or the store stops.
@@ -115,6 +131,12 @@ pub(crate) struct Engine {
     /// Room was released, or the ring wants to grow, or the store stops.
     pub(crate) ring_changed: Condvar,
     memories: Vec<Mutex<Memory>>,
+    pub(crate) upkeep: Mutex<Upkeep>,
+    /// The merge thread may have work, or the store stops.
+    pub(crate) upkeep_wake: Condvar,
+    pub(crate) loads: Mutex<Loads>,
+    /// Another thread of the pool is wanted, or the store stops.
+    pub(crate) load_work: Condvar,
     /// The identity row, as last committed.
     pub(crate) remembered: Mutex<Remembered>,
     /// Batches of each worker acknowledged so far.
@@ -141,31 +163,40 @@ pub(crate) struct Parts {
     pub(crate) index: LogIndex,
     pub(crate) ring: Ring,
     pub(crate) memories: Vec<Memory>,
+    pub(crate) runs: Runs,
+    pub(crate) read_holds: ReadHolds,
+    pub(crate) upkeep: Upkeep,
 }
 
 /// What the memtables of all workers hold.
 #[derive(Debug, Default)]
-struct Held {
-    entries: AtomicU64,
-    bytes: AtomicU64,
-}
+struct Held([AtomicU64; 4]);
 
 impl Held {
     fn get(&self) -> Size {
+        let [entries, bytes, key_bytes, tombstones] =
+            self.0.each_ref().map(|count| count.load(Ordering::Relaxed));
         Size {
-            entries: self.entries.load(Ordering::Relaxed),
-            bytes: self.bytes.load(Ordering::Relaxed),
+            entries,
+            bytes,
+            key_bytes,
+            tombstones,
+        }
+    }
+
+    fn change(&self, size: Size, change: impl Fn(&AtomicU64, u64, Ordering) -> u64) {
+        let amounts = [size.entries, size.bytes, size.key_bytes, size.tombstones];
+        for (count, amount) in self.0.iter().zip(amounts).filter(|(_, amount)| *amount > 0) {
+            change(count, amount, Ordering::Relaxed);
         }
     }
 
     fn add(&self, size: Size) {
-        self.entries.fetch_add(size.entries, Ordering::Relaxed);
-        self.bytes.fetch_add(size.bytes, Ordering::Relaxed);
+        self.change(size, AtomicU64::fetch_add);
     }
 
     fn subtract(&self, size: Size) {
-        self.entries.fetch_sub(size.entries, Ordering::Relaxed);
-        self.bytes.fetch_sub(size.bytes, Ordering::Relaxed);
+        self.change(size, AtomicU64::fetch_sub);
     }
 }
 
@@ -185,7 +216,14 @@ impl Engine {
             salt: header.salt,
             scrub: Mutex::default(),
             scrub_wake: Condvar::new(),
+            state_writer: Mutex::default(),
             readers: Mutex::default(),
+            runs: parts.runs,
+            read_holds: parts.read_holds,
+            upkeep: Mutex::new(parts.upkeep),
+            upkeep_wake: Condvar::new(),
+            loads: Mutex::new(Loads::new(workers)),
+            load_work: Condvar::new(),
             database: RwLock::new(Some(pair.database)),
             cuts: Mutex::new(Cuts::default()),
             cut_ready: Condvar::new(),
@@ -296,6 +334,9 @@ impl Engine {
         self.fetch_work.notify_all();
         drop(lock(&self.ring));
         self.ring_changed.notify_all();
+        self.wake_upkeep();
+        drop(lock(&self.loads));
+        self.load_work.notify_all();
     }
 
     /// The guard's thread: ends the process when a change of the disk failed and nobody else says so, or when a call hangs.

@@ -1,12 +1,11 @@
-//! Reads entries back that are no longer in memory, from the ring or the cold table, for peers that lag, and rows of the state
-//! that a worker will want soon. On its own thread: a slow disk delays nobody else.
+//! Reads entries back that are no longer in memory, from the ring or the cold table, for peers that lag.
+//! On its own thread: a slow disk delays nobody else.
 
 use crate::codec::read_entry;
 use crate::engine::{Engine, lock};
 use crate::group_log::Placed;
-use crate::limits::{FETCH_ENTRIES_MAX, READS_AHEAD_MAX};
-use crate::span::Piece;
-use crate::tables::{Base, Broken, COLD, cold_key, unseal};
+use crate::limits::FETCH_ENTRIES_MAX;
+use crate::tables::{Broken, COLD, cold_key, unseal};
 use multiraft::{Completion, Entry, FetchRequest, GroupId, Index, Term};
 use redb::ReadTransaction;
 use std::collections::VecDeque;
@@ -21,11 +20,10 @@ pub(crate) struct Asked {
     pub(crate) request: FetchRequest,
 }
 
-/// Fetches that wait, oldest first, and rows to be read ahead.
+/// Fetches that wait, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     asked: VecDeque<Asked>,
-    ahead: VecDeque<Ahead>,
 }
 
 impl Fetches {
@@ -33,14 +31,6 @@ impl Fetches {
     pub(crate) fn are_asked(&self) -> bool {
         !self.asked.is_empty()
     }
-}
-
-/// Rows that will be wanted.
-#[derive(Debug)]
-pub(crate) struct Ahead {
-    pub(crate) piece: Piece,
-    /// Of keys and values.
-    pub(crate) bytes: usize,
 }
 
 /// Where the entries of a fetch lay when the index was asked, and what must not have changed since.
@@ -92,40 +82,6 @@ impl Engine {
         fetches.asked.remove(number)
     }
 
-    /// Has rows read before they are wanted: what comes from the disk then delays nobody. Returns at once.
-    pub(crate) fn read_ahead(&self, ahead: Ahead) {
-        let mut fetches = lock(&self.fetches);
-        if fetches.ahead.len() < READS_AHEAD_MAX {
-            fetches.ahead.push_back(ahead);
-            self.fetch_work.notify_one();
-        }
-    }
-
-    /// Brings rows into redb's cache. False: there are none to bring.
-    fn read_ahead_once(&self) -> bool {
-        let Some(ahead) = lock(&self.fetches).ahead.pop_front() else {
-            return false;
-        };
-        // Whoever wants the rows will find what is wrong with them.
-        let _ = self.visit_rows(&ahead);
-        true
-    }
-
-    fn visit_rows(&self, ahead: &Ahead) -> Result<(), Broken> {
-        let Ahead { piece, bytes } = ahead;
-        let base = Base::open(&self.begin_read()?)?;
-        let (lower, upper) = (piece.span.lower(piece.slot), piece.span.upper(piece.slot));
-        let mut seen = 0;
-        for row in base.data.range(lower.as_slice()..upper.as_slice())? {
-            let (key, row) = row?;
-            seen += key.value().len() + base.value(key.value(), row.value())?.len();
-            if seen >= *bytes {
-                break;
-            }
-        }
-        Ok(())
-    }
-
     fn read_entries(&self, request: &FetchRequest) -> Vec<Entry> {
         loop {
             let Some(plan) = self.plan_fetch(request) else {
@@ -171,7 +127,7 @@ impl Engine {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (index, term, placed) in &plan.entries {
-            let entry = self.read_placed(request.group, *index, *placed, cold.as_ref())?;
+            let entry = self.read_placed(request.group, *index, *placed, cold.as_deref())?;
             if entry.id.term != *term {
                 return Err(Broken::Corrupt(format!(
                     "entry {} where the index has term {term}",
@@ -217,21 +173,10 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// A read transaction on the state file.
-    pub(crate) fn begin_read(&self) -> Result<ReadTransaction, Broken> {
-        use redb::ReadableDatabase;
-        let database = self
-            .database
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
-        let database = database.as_ref().ok_or(redb::Error::DatabaseClosed)?;
-        Ok(database.begin_read()?)
-    }
-
     /// The fetcher's thread.
     pub(crate) fn fetch_until_stopped(&self) {
         loop {
-            while self.fetch_once() || self.read_ahead_once() {}
+            while self.fetch_once() {}
             let mut fetches = lock(&self.fetches);
             while !self.is_any_possible(&fetches) {
                 if self.is_stopping() {
@@ -247,7 +192,6 @@ impl Engine {
 
     fn is_any_possible(&self, fetches: &Fetches) -> bool {
         let mut asked = fetches.asked.iter();
-        !fetches.ahead.is_empty()
-            || asked.any(|asked| self.acknowledged[asked.worker].load(Ordering::Acquire) >= asked.after)
+        asked.any(|asked| self.acknowledged[asked.worker].load(Ordering::Acquire) >= asked.after)
     }
 }

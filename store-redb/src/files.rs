@@ -3,7 +3,7 @@
 //! Format 1 had one file, `node.redb`. Where that is missing, its version makes a new one, and would run as a node that forgot
 //! everything. So a signpost has that name now: a redb file that says nothing but its format.
 
-use crate::checkpoint::put_identity;
+use crate::commit::put_identity;
 use crate::convert::convert;
 use crate::disk::{Disk, Disks, FileDisk};
 use crate::error::{OpenError, io_error};

@@ -12,9 +12,11 @@ use crate::options::{ClusterId, Identity};
 use crate::record::{
     Born, Event, HEADER_BYTES, Installed, Op, Record, RecordHeader, parse, seal_record_header,
 };
+use crate::runs::fuzzing::legacy_row;
+pub use crate::runs::fuzzing::{runs, runs_seeds};
 use crate::slot::Slot;
 use crate::span::Places;
-use crate::tables::{fuzz_row, seal, unseal};
+use crate::tables::{seal, unseal};
 use bytes::Bytes;
 use multiraft::{
     Birth, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Install, Life, Membership, NodeId, Payload,
@@ -113,8 +115,8 @@ pub fn data_row(data: &[u8]) -> bool {
     if let Ok(value) = unseal(key, data) {
         assert_eq!(value, &data[4..]);
     }
-    let _ = fuzz_row(key, data);
-    fuzz_row(key, &seal(key, data))
+    let _ = legacy_row(key, data);
+    legacy_row(key, &seal(key, data))
 }
 
 fn membership() -> Membership {

@@ -1,77 +1,93 @@
-//! Gaps: stretches of a slot in which every key was removed. Removed keys stay in the memtables, and in redb below them, until a
-//! checkpoint, and a scan walks over each of them. A scan that begins at the same place again and again, as the expiry of keys
+//! Gaps: stretches of a slot in which every key was removed. Removed keys stay in the memtables and in the runs until a
+//! merge drops them, and a scan walks over each of them. A scan that begins at the same place again and again, as the expiry of keys
 //! does, would walk over more of them each time. So a scan remembers the long gaps that it met, and later ones step over them.
 //!
 //! This is the store's business alone. The state machine knows nothing of it, so replicas of all versions purge the same keys.
 
 use crate::limits::{GAP_KEYS_MIN, GAPS_MAX};
 use crate::memory::{Key, Memtable};
+use crate::runs::Direction;
 use crate::slot::Slot;
 use crate::span::{Piece, Span};
 use bytes::Bytes;
-use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// The known gaps of one worker's slots. They never touch or overlap.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     slots: BTreeMap<Slot, BTreeMap<Key, Key>>,
+    /// The starts of the gaps that hold many stored tombstones, which the memtables do not show.
+    stored: BTreeSet<(Slot, Key)>,
     /// Removed keys that scans walked over until now.
     pub(crate) walked_over: u64,
 }
 
 impl Gaps {
-    /// The gap that `key` is in, or else the first one behind it.
-    fn next(&self, slot: Slot, key: &[u8]) -> Option<(&Key, &Key)> {
+    /// Returns the gap in `span` that a scan in this direction meets first.
+    fn first(&self, slot: Slot, span: &Span, direction: Direction) -> Option<(&Key, &Key)> {
         let gaps = self.slots.get(&slot)?;
-        let around = last_from(gaps, key).filter(|(_, end)| end.as_slice() > key);
-        let behind = (Bound::Excluded(key), Bound::Unbounded);
-        around.or_else(|| gaps.range::<[u8], _>(behind).next())
+        let end = span.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let around = last_from(gaps, &span.start).filter(|(_, end)| end[..] > span.start[..]);
+        let inside = gaps.range::<[u8], _>((Bound::Excluded(&span.start[..]), end));
+        direction.next(&mut around.into_iter().chain(inside))
     }
 
-    /// The parts of a piece that a scan of it has to look at, each with the beginning of the gap in front of it.
+    /// Returns the parts of a piece that a scan has to look at, each with the gap that the scan passes before it.
     pub(crate) fn between<'g>(
         &'g self,
-        whole: &'g Piece,
-    ) -> impl Iterator<Item = (Piece, Option<&'g Key>)> + use<'g> {
-        let is_within = move |key: &Key| whole.span.end.as_ref().is_none_or(|end| key[..] < end[..]);
-        let mut rest = Some((whole.span.start.clone(), None));
+        whole: &Piece,
+        direction: Direction,
+    ) -> impl Iterator<Item = (Piece, Option<(&'g Key, &'g Key)>)> + use<'g> {
+        let (slot, mut rest) = (whole.slot, Some((whole.span.clone(), None)));
         std::iter::from_fn(move || {
-            while let Some((start, before)) = rest.take() {
-                let gap = self.next(whole.slot, &start).filter(|(gap, _)| is_within(gap));
-                let next = gap.filter(|(_, end)| is_within(end));
-                rest = next.map(|(gap, end)| (Bytes::copy_from_slice(end), Some(gap)));
-                let end = gap.map(|(gap, _)| Bytes::copy_from_slice(gap));
-                if let Some(span) = Span::between(start, end.or_else(|| whole.span.end.clone())) {
-                    let slot = whole.slot;
-                    return Some((Piece { span, slot }, before));
+            while let Some((span, passed)) = rest.take() {
+                let Some(gap) = self.first(slot, &span, direction) else {
+                    return Some((Piece { span, slot }, passed));
+                };
+                let before = Span::between(span.start, Some(Bytes::copy_from_slice(gap.0)));
+                let after = Span::between(Bytes::copy_from_slice(gap.1), span.end);
+                let (near, far) = if direction == Direction::Forward {
+                    (before, after)
+                } else {
+                    (after, before)
+                };
+                rest = far.map(|span| (span, Some(gap)));
+                if let Some(span) = near {
+                    return Some((Piece { span, slot }, passed));
                 }
             }
             None
         })
     }
 
-    /// Remembers what a scan of this piece met, up to where it was told to stop.
-    pub(crate) fn learn(&mut self, piece: &Piece, mut removed: Removed, flow: ControlFlow<()>) {
-        if let (ControlFlow::Continue(()), Some(end)) = (flow, &piece.span.end) {
-            removed.end(end);
+    /// Remembers the gaps that a scan of this piece met. `is_complete` is true if it reached the end of the piece.
+    pub(crate) fn learn(&mut self, piece: &Piece, mut removed: Removed, is_complete: bool) {
+        match (is_complete, removed.direction, &piece.span.end) {
+            (true, Direction::Forward, Some(end)) => removed.end(end),
+            _ => removed.close(),
         }
         self.walked_over += removed.all;
-        for gap in removed.found {
-            self.add(piece.slot, gap);
+        for (gap, is_stored) in removed.found {
+            self.add(piece.slot, gap, is_stored);
         }
     }
 
-    fn add(&mut self, slot: Slot, (mut start, mut end): (Key, Key)) {
+    fn add(&mut self, slot: Slot, (mut start, mut end): (Key, Key), mut is_stored: bool) {
         let gaps = self.slots.entry(slot).or_default();
         while let Some((from, to)) = last_from(gaps, &end).filter(|(_, to)| **to >= start) {
             let from = from.clone();
             end = end.max(to.clone());
             gaps.remove(&from);
+            is_stored |= self.stored.remove(&(slot, from.clone()));
             start = start.min(from);
         }
         if gaps.len() >= GAPS_MAX {
             gaps.clear(); // most are of no use any more after a checkpoint; scans find the others again
+            self.stored.retain(|(of, _)| *of != slot);
+        }
+        if is_stored {
+            self.stored.insert((slot, start.clone()));
         }
         gaps.insert(start, end);
     }
@@ -87,8 +103,13 @@ impl Gaps {
         let (start, end) = (start.clone(), end.clone());
         gaps.remove(&start);
         let key = Key::from_slice(key);
-        for (start, end) in [(start, key.clone()), (behind(&key), end)] {
-            if gaps.len() < GAPS_MAX && is_long(slot, &start, &end, tables) {
+        // Stored tombstones are taken to lie before the new key, as they do in a queue. If not, a scan finds them again.
+        let is_stored = self.stored.remove(&(slot, start.clone())) && start < key;
+        if is_stored {
+            self.stored.insert((slot, start.clone()));
+        }
+        for (start, end, is_stored) in [(start, key.clone(), is_stored), (behind(&key), end, false)] {
+            if is_stored || gaps.len() < GAPS_MAX && is_long(slot, &start, &end, tables) {
                 gaps.insert(start, end);
             }
         }
@@ -103,6 +124,9 @@ impl Gaps {
             return;
         };
         let (start, next) = (start.clone(), behind(key));
+        if self.stored.remove(&(slot, next.clone())) {
+            self.stored.insert((slot, start.clone()));
+        }
         let end = gaps.remove(&next).unwrap_or(next);
         gaps.insert(start, end);
     }
@@ -110,6 +134,7 @@ impl Gaps {
     /// Nothing is known of this slot any more.
     pub(crate) fn forget(&mut self, slot: Slot) {
         self.slots.remove(&slot);
+        self.stored.retain(|(of, _)| *of != slot);
     }
 }
 
@@ -141,36 +166,70 @@ fn is_long(slot: Slot, start: &Key, end: &Key, tables: [Option<&Memtable>; 2]) -
 }
 
 /// The removed keys that a scan walks over.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Removed {
-    /// Of those in a row, the first one.
-    start: Option<Key>,
+    direction: Direction,
+    /// The keys without a value that the scan has just passed, from the lowest up to the end.
+    streak: Option<(Key, Key)>,
     in_a_row: usize,
-    found: Vec<(Key, Key)>,
+    /// The part of `in_a_row` that is stored tombstones.
+    stored: usize,
+    /// Each gap, and whether it holds many stored tombstones.
+    found: Vec<((Key, Key), bool)>,
     all: u64,
 }
 
 impl Removed {
-    /// A removed key.
-    pub(crate) fn pass(&mut self, key: &[u8]) {
-        self.start.get_or_insert_with(|| Key::from_slice(key));
+    pub(crate) fn new(direction: Direction) -> Removed {
+        Removed {
+            direction,
+            streak: None,
+            in_a_row: 0,
+            stored: 0,
+            found: Vec::new(),
+            all: 0,
+        }
+    }
+
+    /// Records a removed key. `is_stored` is true if its tombstone is in a run.
+    pub(crate) fn pass(&mut self, key: &[u8], is_stored: bool) {
+        self.extend(key, behind(key));
         self.in_a_row += 1;
+        self.stored += usize::from(is_stored);
         self.all += 1;
     }
 
-    /// The scan goes on behind a gap that begins there. What comes next may make it longer.
-    pub(crate) fn step_over(&mut self, gap: Option<&Key>) {
-        if let Some(start) = gap {
-            self.start.get_or_insert_with(|| start.clone());
+    /// Records that the scan has stepped over a known gap. The keys that follow may make it longer.
+    pub(crate) fn step_over(&mut self, gap: Option<(&Key, &Key)>) {
+        if let Some((start, end)) = gap {
+            self.extend(start, end.clone());
             self.in_a_row += GAP_KEYS_MIN;
         }
     }
 
-    /// A key that is there, or the end of the scan.
-    pub(crate) fn end(&mut self, key: &[u8]) {
-        let is_long = std::mem::take(&mut self.in_a_row) >= GAP_KEYS_MIN;
-        if let Some(start) = self.start.take().filter(|_| is_long) {
-            self.found.push((start, Key::from_slice(key)));
+    fn extend(&mut self, start: &[u8], end: Key) {
+        match (&mut self.streak, self.direction) {
+            (Some(streak), Direction::Forward) => streak.1 = end,
+            (Some(streak), Direction::Backward) => streak.0 = Key::from_slice(start),
+            (None, _) => self.streak = Some((Key::from_slice(start), end)),
         }
+    }
+
+    /// Records a key that has a value, or the end of a forward scan.
+    pub(crate) fn end(&mut self, key: &[u8]) {
+        match (&mut self.streak, self.direction) {
+            (Some(streak), Direction::Forward) => streak.1 = Key::from_slice(key),
+            (Some(streak), Direction::Backward) => streak.0 = behind(key),
+            (None, _) => return,
+        }
+        self.close();
+    }
+
+    /// Ends the streak at the last key that was passed.
+    fn close(&mut self) {
+        let is_long = std::mem::take(&mut self.in_a_row) >= GAP_KEYS_MIN;
+        let is_stored = std::mem::take(&mut self.stored) >= GAP_KEYS_MIN;
+        self.found
+            .extend(self.streak.take().filter(|_| is_long).map(|gap| (gap, is_stored)));
     }
 }

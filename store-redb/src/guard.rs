@@ -198,6 +198,24 @@ impl Disk for Guarded {
         self.long(|disk| disk.clear(range))
     }
 
+    /// A file system may not support holes, or may lack the space to record one. Neither is a failure of the disk.
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        let mut refusal = Ok(());
+        self.long(|disk| match disk.punch(range) {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::Unsupported | io::ErrorKind::StorageFull
+                ) =>
+            {
+                refusal = Err(error);
+                Ok(())
+            }
+            punched => punched,
+        })?;
+        refusal
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.long(Disk::sync)
     }

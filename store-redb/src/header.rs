@@ -6,7 +6,7 @@ use crate::options::{ClusterId, Identity, Options};
 use multiraft::NodeId;
 
 /// The newest format this version reads, and the one it writes.
-pub(crate) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 3;
 
 const MAGIC: &[u8; 8] = b"FLOTNODE";
 const CHECKED: usize = 256;
@@ -208,6 +208,13 @@ pub(crate) struct Remembered {
     pub(crate) commits: u64,
     /// At the last clean stop the log had every record before this one.
     pub(crate) stopped_at: u64,
+}
+
+/// Returns `true` if the file with this identity row has the tables of sorted runs, which format 3 added.
+pub(crate) fn has_runs(identity_row: &[u8]) -> bool {
+    identity_row
+        .first_chunk()
+        .is_some_and(|format| u32::from_le_bytes(*format) >= 3)
 }
 
 impl Remembered {

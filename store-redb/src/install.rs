@@ -1,8 +1,9 @@
 //! Snapshots on their way in: rows are staged, durably and in bounded pieces, into a slot that nobody maps. An install
-//! in the log then makes the slot a group's. The checkpointer writes staged rows; nobody else commits to redb.
+//! in the log then makes the slot a group's. The merge thread writes staged rows, also in the middle of a merge.
 
+use crate::commit::WriteError;
 use crate::engine::{Engine, lock};
-use crate::limits::{STAGED_BYTES_MAX, STAGINGS_MAX};
+use crate::limits::{STAGED_BYTES_MAX, STAGING_PAUSE, STAGINGS_MAX};
 use crate::slot::Slot;
 use crate::span::{Piece, Span};
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
+use std::time::Instant;
 
 /// Keys and values of a snapshot.
 pub type Rows = Vec<(Bytes, Bytes)>;
@@ -22,6 +24,8 @@ pub(crate) struct Stagings {
     open: BTreeMap<StagingId, Stage>,
     waiting: VecDeque<StagedRows>,
     waiting_bytes: usize,
+    /// When a snapshot last did not fit on the disk.
+    overflowed: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -29,6 +33,8 @@ struct Stage {
     slot: Slot,
     /// Pieces that are not durable yet.
     pieces: usize,
+    /// A piece did not fit on the disk, so the snapshot never becomes durable.
+    has_overflowed: bool,
     /// An install may use it: nobody holds it any more.
     is_handed_over: bool,
 }
@@ -52,7 +58,11 @@ pub struct Staging {
 impl Staging {
     /// `None`: too many snapshots are being staged, or disk space is short.
     pub(crate) fn begin(engine: Arc<Engine>) -> Option<Staging> {
-        if engine.disk_space() != Space::Ample {
+        // Without a pause, a snapshot that is too large would fill the disk again and again.
+        let is_paused = lock(&engine.stagings)
+            .overflowed
+            .is_some_and(|at| at.elapsed() < STAGING_PAUSE);
+        if engine.disk_space() != Space::Ample || is_paused && engine.has_threads.load(Ordering::Relaxed) {
             return None;
         }
         let slot = engine.new_slot();
@@ -68,8 +78,13 @@ impl Staging {
     /// when too much is waiting for redb: [`Staging::wait_for_room`].
     pub fn offer(&mut self, rows: Rows) -> Result<(), Rows> {
         lock(&self.engine.stagings).offer(self.id, rows)?;
-        self.engine.wake_checkpointer();
+        self.engine.wake_upkeep();
         Ok(())
+    }
+
+    /// Returns `true` if the snapshot did not fit on the disk. Further rows are discarded, and it never becomes durable.
+    pub fn has_overflowed(&self) -> bool {
+        lock(&self.engine.stagings).open[&self.id].has_overflowed
     }
 
     /// Blocks until another piece would be taken, or the store stops.
@@ -82,10 +97,10 @@ impl Staging {
         lock(&self.engine.stagings).is_durable(self.id)
     }
 
-    /// Blocks until every row that was offered is durable. False: the store stops.
+    /// Blocks until every row that was offered is durable. Returns `false` if the store stops, or if the rows do not fit on the disk.
     #[must_use]
     pub fn wait_until_durable(&self) -> bool {
-        self.wait_while(|stagings| !stagings.is_durable(self.id));
+        self.wait_while(|stagings| stagings.open[&self.id].pieces > 0);
         self.is_durable()
     }
 
@@ -98,7 +113,7 @@ impl Staging {
 
     fn wait_while(&self, holds: impl Fn(&Stagings) -> bool) {
         if !self.engine.has_threads.load(Ordering::Relaxed) {
-            while holds(&lock(&self.engine.stagings)) && self.engine.tidy_once() {}
+            while holds(&lock(&self.engine.stagings)) && self.engine.stage_once() {}
             return;
         }
         let mut stagings = lock(&self.engine.stagings);
@@ -145,8 +160,12 @@ impl fmt::Debug for Staging {
 }
 
 impl Stagings {
+    pub(crate) fn is_full(&self) -> bool {
+        self.open.len() >= STAGINGS_MAX
+    }
+
     fn begin(&mut self, slot: Slot) -> Option<StagingId> {
-        if self.open.len() >= STAGINGS_MAX {
+        if self.is_full() {
             return None;
         }
         self.begun += 1;
@@ -154,6 +173,7 @@ impl Stagings {
         let stage = Stage {
             slot,
             pieces: 0,
+            has_overflowed: false,
             is_handed_over: false,
         };
         self.open.insert(id, stage);
@@ -172,6 +192,9 @@ impl Stagings {
             .open
             .get_mut(&staging)
             .expect("a staging is open while it is held");
+        if stage.has_overflowed {
+            return Ok(());
+        }
         stage.pieces += 1;
         let slot = stage.slot;
         self.waiting_bytes += bytes_of(&rows);
@@ -180,7 +203,7 @@ impl Stagings {
     }
 
     fn is_durable(&self, staging: StagingId) -> bool {
-        self.open[&staging].pieces == 0
+        self.open[&staging].pieces == 0 && !self.open[&staging].has_overflowed
     }
 
     fn hand_over(&mut self, staging: StagingId) {
@@ -188,8 +211,8 @@ impl Stagings {
             .open
             .get_mut(&staging)
             .expect("a staging is open while it is held");
-        assert_eq!(
-            stage.pieces, 0,
+        assert!(
+            stage.pieces == 0 && !stage.has_overflowed,
             "a snapshot is durable before an install names it"
         );
         stage.is_handed_over = true;
@@ -211,20 +234,20 @@ impl Stagings {
         stage.slot
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
-    }
-
     /// What the next transaction writes.
-    pub(crate) fn take_waiting(&mut self) -> Vec<StagedRows> {
+    fn take_waiting(&mut self) -> Vec<StagedRows> {
         self.waiting_bytes = 0;
         self.waiting.drain(..).collect()
     }
 
-    fn stored(&mut self, pieces: &[StagedRows]) {
+    fn ended(&mut self, pieces: &[StagedRows], has_overflowed: bool) {
+        if has_overflowed {
+            self.overflowed = Some(Instant::now());
+        }
         for piece in pieces {
             if let Some(stage) = self.open.get_mut(&piece.staging) {
                 stage.pieces -= 1;
+                stage.has_overflowed |= has_overflowed;
             }
         }
     }
@@ -236,10 +259,24 @@ impl Engine {
         lock(&self.stagings).take(staging)
     }
 
-    /// These rows are durable, and reads see them.
-    pub(crate) fn staged(&self, pieces: &[StagedRows]) {
-        lock(&self.stagings).stored(pieces);
-        self.staged.notify_all();
+    /// Writes and publishes the pieces that wait. Returns `false` if there are none.
+    pub(crate) fn stage_once(&self) -> bool {
+        let pieces = lock(&self.stagings).take_waiting();
+        if pieces.is_empty() {
+            return false;
+        }
+        self.staged.notify_all(); // there is room for more
+        let stored = self.write_staged(&pieces).and_then(|extents| {
+            Ok(self
+                .writer()
+                .publish(|next| next.version.add(&self.runs, &extents), |_| {})?)
+        });
+        let has_overflowed = matches!(stored, Err(WriteError::NoSpace));
+        if self.outcome("write a snapshot", stored).is_some() || has_overflowed {
+            lock(&self.stagings).ended(&pieces, has_overflowed);
+            self.staged.notify_all();
+        }
+        true
     }
 
     /// What was staged goes; a transaction that is being written may still bring rows of it, deletion comes later.
@@ -248,7 +285,7 @@ impl Engine {
         let span = Span::whole();
         lock(&self.index).lifecycle.dead.push(Piece { span, slot });
         self.staged.notify_all();
-        self.wake_checkpointer();
+        self.wake_upkeep();
     }
 }
 

@@ -7,6 +7,7 @@
 mod amend;
 mod checkpoint;
 mod codec;
+mod commit;
 mod committer;
 mod convert;
 mod direct;
@@ -16,6 +17,7 @@ mod engine;
 mod error;
 mod fetcher;
 mod files;
+mod flush;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gaps;
@@ -25,8 +27,10 @@ mod header;
 mod install;
 mod lifecycle;
 mod limits;
+mod loads;
 mod log_file;
 mod memory;
+mod merge;
 mod offline;
 mod one_disk;
 mod options;
@@ -38,22 +42,28 @@ mod record;
 mod recover;
 mod ring;
 mod room;
+mod runs;
+mod scan;
 mod scrub;
+mod seeded;
 mod slot;
-mod slots;
 mod snapshot;
 mod space;
 mod span;
 mod state;
 mod state_file;
+mod statistics;
 mod storage;
 mod store;
 mod stream;
+mod sweep;
+mod system;
 mod tables;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 pub use amend::AmendError;
 pub use directory::Directory;
@@ -70,6 +80,7 @@ pub use snapshot::{Aborted, NoSnapshot, Snapshot};
 #[allow(deprecated)]
 pub use state::Child;
 pub use state::{KeySpan, SplitOutcome, Visit, VisitHeads, WorkerState};
+pub use statistics::RunStats;
 pub use storage::WorkerStorage;
 pub use store::{Closed, Opened, Stats, Store, divide, worker_of};
 pub use tables::Head;

@@ -51,7 +51,7 @@ pub(crate) const ENTRY_BYTES_MAX: usize = (1 << 24) - 1;
 
 /// A fetch answers with at most this many entries, whatever its byte limit.
 pub(crate) const FETCH_ENTRIES_MAX: usize = 4096;
-/// So many runs of rows wait to be read ahead; more are read when they are wanted.
+/// Rows are not read ahead while this many loads wait.
 pub(crate) const READS_AHEAD_MAX: usize = 64;
 
 /// How far behind a bad record recovery looks for a newer one, which would prove that the bad one is not the torn
@@ -63,7 +63,7 @@ pub(crate) const FILL_BYTES: usize = 256 << 10;
 
 /// So many bytes of redb's pages, which lie in no order, go to the medium at a time: the log's next write stands behind one such
 /// window, not behind a checkpoint.
-pub(crate) const WINDOW_BYTES: u64 = 256 << 10;
+pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
 /// A disk hangs when a write of the log, or a read, takes this long. A cloud volume may stand still for tens of seconds and
 /// go on, and a controller that stopped answering is reset after 30 s.
@@ -75,14 +75,29 @@ pub(crate) const HANG_STEPS: u64 = 20;
 /// Calls that may have a whole checkpoint to write get so many times as long.
 pub(crate) const LONG_CALL_FACTOR: u64 = 10;
 
-/// Values above this many bytes are cut into chunks: redb would round their pages up to a power of two.
-pub(crate) const INLINE_BYTES_MAX: usize = 2048;
+/// The largest cache of redb. Half of it holds changed pages, which must be several batches.
+pub(crate) const REDB_CACHE_BYTES: usize = 32 << 20;
 
-/// Bytes of a redb page that one chunk and its key may use, page overhead deducted.
-pub(crate) const CHUNK_ROW_BYTES: usize = 4040;
+/// The number of threads that read for workers.
+pub(crate) const LOAD_THREADS: usize = 32;
 
-/// Chunks hold at least this many bytes, however long the key is.
-pub(crate) const CHUNK_BYTES_MIN: usize = 1024;
+/// The load for a scan reads at least this many bytes of rows.
+pub(crate) const LOAD_BYTES_MIN: u64 = 64 << 10;
+
+/// A scan that passes this many tombstones and hidden rows requests a merge.
+pub(crate) const LITTER_ROWS: u64 = 4096;
+
+/// One transaction deletes about this many bytes of objects.
+pub(crate) const DELETED_BYTES_MAX: u64 = 16 << 20;
+
+/// The store counts as idle after this time without a checkpoint, and then merges away smaller amounts of garbage.
+pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// Tombstones stay in the memtables for at most this long, because their rows take disk space until they are flushed.
+pub(crate) const DELETES_FLUSH_AFTER: Duration = Duration::from_secs(60);
+
+/// After a snapshot did not fit on the disk, no other one is accepted for this long.
+pub(crate) const STAGING_PAUSE: Duration = Duration::from_secs(5);
 
 /// Keys up to this many bytes lie in the memtable's own nodes.
 pub(crate) const KEY_BYTES_INLINE: usize = 32;
@@ -97,11 +112,17 @@ pub(crate) const GAPS_MAX: usize = 1024;
 /// What a memtable entry costs beyond its key and value, in bytes; roughly.
 pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 64;
 
-/// What a deleted key takes in a memtable, at least about that.
-pub(crate) const DELETED_ENTRY_BYTES: u64 = MEMTABLE_ENTRY_OVERHEAD + 16;
+/// New proposals are refused when the memtables hold this many times their limit. Writes slow down from one less on.
+pub(crate) const MEMTABLE_FULL_FACTOR: u64 = 3;
 
-/// New proposals are refused when the memtables hold this many times their limit.
-pub(crate) const MEMTABLE_FULL_FACTOR: u64 = 4;
+/// Writes slow down when a partition has this many runs, and are refused at twice as many.
+pub(crate) const THROTTLED_RUNS: usize = 16;
+
+/// The rate of the log in bytes per second when the pressure is halfway between none and refusal.
+pub(crate) const THROTTLED_RATE: f64 = 100e6;
+
+/// The longest pause of the log under pressure. It is well below an election timeout.
+pub(crate) const THROTTLE_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Emptied record buffers kept for reuse; larger ones are given back.
 pub(crate) const SPARE_BUFFERS_MAX: usize = 4;
@@ -125,13 +146,13 @@ pub(crate) const OFFERED_BYTES: usize = 1 << 20;
 /// Most bytes of one row of a snapshot: both ends hold a row whole.
 pub(crate) const STREAMED_ROW_BYTES_MAX: usize = 64 << 20;
 
-/// Rows and chunks that one transaction deletes of slots that nobody maps, unless the options say fewer.
+/// The default of `Options::slice_rows`, which has no effect.
 pub(crate) const DELETED_ROWS_MAX: usize = 4096;
 
-/// Snapshots that may be read at the same time: each pins pages of redb.
+/// Snapshots that may be read at the same time. Each keeps its extents from being deleted.
 pub(crate) const SNAPSHOTS_MAX: usize = 8;
 
-/// How long one snapshot may be read by default, in seconds: each pins pages of redb, and the file grows for good.
+/// How long one snapshot may be read by default, in seconds.
 pub(crate) const SNAPSHOT_SECONDS: u64 = 300;
 /// While disk space is short, checkpoints start at a `SHORT_SHARE`th of the memtables' limit.
 pub(crate) const SHORT_SHARE: u64 = 8;
@@ -139,17 +160,14 @@ pub(crate) const SHORT_SHARE: u64 = 8;
 /// redb's page.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 
-/// Pages that writing one key changes, at most, in percent: its leaf, and its share of the branches above.
-pub(crate) const PAGES_PER_ENTRY_PERCENT: u64 = 125;
-
 /// What every checkpoint may need besides: rows, the roots of the tables, redb's own tables.
 pub(crate) const NEED_BYTES_FIXED: u64 = 1 << 20;
 
 /// How often the disk is asked for its free space.
 pub(crate) const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// redb's pages are counted again after this many times what the last count took.
-pub(crate) const SPACE_COUNT_PATIENCE: u32 = 20;
+/// Near the limit of disk space, the entries that are not applied yet are counted again after this many new bytes.
+pub(crate) const RECOUNT_BYTES: u64 = 256 << 10;
 
 const _: () = assert!(
     DIRECT_BYTES_MAX > RECORD_BYTES_SOFT,
@@ -173,6 +191,12 @@ pub(crate) const SCRUB_BYTES_MIN: u64 = 64 << 10;
 
 /// A slice reads at most so many bytes, and then the page or the record it is at.
 pub(crate) const SCRUB_BYTES_MAX: u64 = 1 << 20;
+
+/// The process ends after this many slices in a row in which a read failed.
+pub(crate) const SCRUB_READ_ATTEMPTS: u32 = 5;
+
+/// The scrubber pauses this much longer after each such slice.
+pub(crate) const SCRUB_READ_PAUSE: Duration = Duration::from_secs(1);
 
 /// Other threads go first: what is added to the scrubber's niceness.
 pub(crate) const SCRUB_NICE: i32 = 10;
@@ -201,4 +225,3 @@ const _: () = assert!(
     CUT_SHARE >= 3,
     "two intervals and the records that arrive during a checkpoint"
 );
-const _: () = assert!(CHUNK_BYTES_MIN < INLINE_BYTES_MAX && INLINE_BYTES_MAX < CHUNK_ROW_BYTES);

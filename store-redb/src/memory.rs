@@ -3,9 +3,9 @@
 
 use crate::gaps::Gaps;
 use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD};
+use crate::runs::Version;
 use crate::slot::Slot;
 use crate::span::Places;
-use crate::tables::Base;
 use bytes::Bytes;
 use multiraft::{CutId, EntryId, GroupId};
 use smallvec::SmallVec;
@@ -26,12 +26,18 @@ pub(crate) struct Size {
     pub(crate) entries: u64,
     /// What they take in memory, roughly.
     pub(crate) bytes: u64,
+    /// The part of `bytes` that is keys.
+    pub(crate) key_bytes: u64,
+    /// The number of removals.
+    pub(crate) tombstones: u64,
 }
 
 impl AddAssign for Size {
     fn add_assign(&mut self, other: Size) {
         self.entries += other.entries;
         self.bytes += other.bytes;
+        self.key_bytes += other.key_bytes;
+        self.tombstones += other.tombstones;
     }
 }
 
@@ -73,10 +79,10 @@ pub(crate) struct Memory {
     /// Where each group's data lives.
     pub(crate) places: BTreeMap<GroupId, Arc<Places>>,
     pub(crate) active: Memtable,
-    /// Swapped together with `base`.
+    /// Swapped together with `version`.
     pub(crate) frozen: Option<Arc<Frozen>>,
     /// `None` once the store is closed.
-    pub(crate) base: Option<Arc<Base>>,
+    pub(crate) version: Option<Arc<Version>>,
     /// What scans step over.
     pub(crate) gaps: Gaps,
 }
@@ -93,7 +99,7 @@ impl std::fmt::Debug for Memory {
 pub(crate) enum Remembered {
     /// The newest write.
     Written(Option<Bytes>),
-    /// Nothing: redb decides.
+    /// Nothing, so the stored runs decide.
     Unknown,
 }
 
@@ -107,6 +113,13 @@ pub(crate) struct Written {
 }
 
 impl Memory {
+    /// Returns the stored rows below the memtables.
+    pub(crate) fn version(&self) -> &Arc<Version> {
+        self.version
+            .as_ref()
+            .expect("the workers stop before the store is closed")
+    }
+
     /// Where a group's keys live.
     pub(crate) fn places(&self, group: GroupId) -> &Arc<Places> {
         self.places
@@ -137,10 +150,12 @@ impl Memory {
         let mut grown = Size {
             entries: 1,
             bytes: cost(key, value.as_ref()),
+            key_bytes: key.len() as u64,
+            tombstones: u64::from(value.is_none()),
         };
         let pairs = self.active.slots.entry(slot).or_default();
         let before = if let Some(old) = pairs.get_mut(key) {
-            grown.entries = 0;
+            (grown.entries, grown.key_bytes) = (0, 0);
             grown.bytes = grown.bytes.saturating_sub(cost(key, old.as_ref()));
             Remembered::Written(std::mem::replace(old, value))
         } else {

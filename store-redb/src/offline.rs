@@ -18,11 +18,10 @@ use crate::overlay::view;
 use crate::pair::{open_redb, whose};
 use crate::record::{Event, HEADER_BYTES, Op, ParsedWrite, RecordHeader, parse};
 use crate::recover::{Recovered, open_error};
+use crate::runs::{Access as Reading, Cursor, Depth, Direction, KeyRange, Value};
 use crate::slot::Slot;
 use crate::span::Piece;
-use crate::tables::{
-    Base, Broken, CHUNKS, COLD, DATA, GROUPS, TOMBSTONES, chunks_of, split_cold_key, unseal,
-};
+use crate::tables::{Broken, CHUNKS, COLD, DATA, GROUPS, TOMBSTONES, split_cold_key, unseal};
 use multiraft::{GroupId, HardState, Payload, RestoredGroup};
 use redb::{Key, ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, Value as RedbValue};
 use std::collections::BTreeMap;
@@ -282,12 +281,20 @@ impl Offline {
             table.stats()?.stored_bytes(),
         );
         let table = transaction.open_table(DATA)?;
+        let (version, stats) = (
+            Arc::clone(&self.engine.runs.view()?.version),
+            self.engine.run_stats(),
+        );
+        let rows = table.len()? + version.stored_rows();
         add(
             ["data_rows", "data_bytes"],
-            table.len()?,
-            table.stats()?.stored_bytes(),
+            rows,
+            table.stats()?.stored_bytes() + stats.stored_bytes,
         );
-        let fragmented = table.stats()?.fragmented_bytes();
+        let (fragmented, unconverted) = (
+            table.stats()?.fragmented_bytes() + stats.garbage_bytes,
+            table.len()?,
+        );
         let table = transaction.open_table(CHUNKS)?;
         add(
             ["chunks_rows", "chunks_bytes"],
@@ -295,13 +302,16 @@ impl Offline {
             table.stats()?.stored_bytes(),
         );
         cells.push(("data_fragmented_bytes", Cell::Number(fragmented)));
+        cells.push(("unconverted_rows", Cell::Number(unconverted)));
+        cells.push(("partitions", Cell::Number(stats.partitions)));
+        cells.push(("runs_max", Cell::Number(stats.runs_max)));
         cells.push(("redb_free_bytes", Cell::Number(self.free_bytes()?)));
         Ok(cells)
     }
 
     /// Pages of the state file that hold nothing; the transaction that counts them is dropped.
     fn free_bytes(&self) -> Result<u64, Broken> {
-        let stats = self.engine.begin_write()?.stats()?;
+        let stats = self.engine.writer().begin()?.stats()?;
         let used = stats.allocated_pages() * stats.page_size() as u64;
         Ok(self.engine.state.bytes().saturating_sub(used))
     }
@@ -309,17 +319,14 @@ impl Offline {
     /// Reads every row of every table and compares checksums, counts, and what belongs to what.
     fn walk(&self, problems: &mut Vec<String>) -> Result<Cells, Broken> {
         let transaction = self.engine.begin_read()?;
-        let data = self.walk_data(&transaction, problems)?;
+        let data = self.walk_data(problems)?;
+        count(&transaction, DATA, problems, |key, row| {
+            Ok(unseal(key, row).map(drop)?)
+        })?;
         let chunks = count(&transaction, CHUNKS, problems, |key, row| {
             unseal(key, row)?;
             Ok(())
         })?;
-        if data.chunks != chunks {
-            problems.push(format!(
-                "values have {} chunks, the table of chunks has {chunks}",
-                data.chunks
-            ));
-        }
         let cold = count(&transaction, COLD, problems, |key, row| {
             let (group, index) = split_cold_key(key);
             read_entry(group, index, unseal(key, row)?)?;
@@ -342,22 +349,44 @@ impl Offline {
         ])
     }
 
-    fn walk_data(
-        &self,
-        transaction: &ReadTransaction,
-        problems: &mut Vec<String>,
-    ) -> Result<DataFound, Broken> {
-        let owners = self.owners();
-        let base = Base::open(transaction)?;
-        let mut found = DataFound::default();
-        found.rows = count(transaction, DATA, problems, |key, row| {
-            let value = base.value(key, row)?;
-            found.bytes += value.len() as u64;
-            found.chunks += u64::from(chunks_of(key, row)?);
-            found.unmapped += u64::from(owner(&owners, key)?.is_none());
-            Ok(())
-        })?;
+    /// Reads every key and its value. That verifies each block and each large value that a read could reach.
+    fn walk_data(&self, problems: &mut Vec<String>) -> Result<DataFound, Broken> {
+        let (owners, mut found) = (self.owners(), DataFound::default());
+        let walked = self.each_value(|cursor, length| {
+            found.rows += 1;
+            found.bytes += length;
+            found.unmapped += u64::from(owner(&owners, cursor.key())?.is_none());
+            Ok(ControlFlow::Continue(()))
+        });
+        match walked {
+            Err(Broken::Corrupt(what)) => {
+                problems.push(format!("stored rows, behind row {}: {what}", found.rows))
+            }
+            walked => walked?,
+        }
         Ok(found)
+    }
+
+    /// Visits every stored key that has a value, with the length of that value.
+    fn each_value(
+        &self,
+        mut visit: impl FnMut(&Cursor, u64) -> Result<ControlFlow<()>, Broken>,
+    ) -> Result<(), Broken> {
+        let runs = &self.engine.runs;
+        let mut cursor = Cursor::new(
+            &runs.view()?.version,
+            KeyRange::all(),
+            Direction::Forward,
+            Reading::Bulk,
+        );
+        while cursor.advance(runs)? {
+            if let Some(value) = cursor.read(runs, Depth::Whole)?
+                && visit(&cursor, value.length as u64)?.is_break()
+            {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn owners(&self) -> Owners {
@@ -456,32 +485,22 @@ impl Offline {
 
     fn dump_data(&self, take: &mut TakeOf<'_>) -> Result<(), Broken> {
         let owners = self.owners();
-        let transaction = self.engine.begin_read()?;
-        let base = Base::open(&transaction)?;
-        let mut order = Order::of_all();
-        for row in base.data.iter()? {
-            let (key, row) = row?;
-            order.pass(key.value())?;
-            let group = owner(&owners, key.value())?;
-            let value = base.value(key.value(), row.value())?;
+        self.each_value(|cursor, length| {
+            let group = owner(&owners, cursor.key())?;
+            // A large value has one piece outside its row.
+            let chunks = u64::from(matches!(cursor.value(), Value::Large(_)));
             let cells = vec![
                 (
                     "group",
                     group.map_or(Cell::Text(String::new()), |group| Cell::Number(group.0)),
                 ),
-                ("slot", Cell::Text(slot_name(Slot::of(key.value())?))),
-                ("key", Cell::Bytes(Slot::user_key(key.value())?.to_vec())),
-                ("bytes", Cell::Number(value.len() as u64)),
-                (
-                    "chunks",
-                    Cell::Number(u64::from(chunks_of(key.value(), row.value())?)),
-                ),
+                ("slot", Cell::Text(slot_name(Slot::of(cursor.key())?))),
+                ("key", Cell::Bytes(Slot::user_key(cursor.key())?.to_vec())),
+                ("bytes", Cell::Number(length)),
+                ("chunks", Cell::Number(chunks)),
             ];
-            if take(group, cells).is_break() {
-                break;
-            }
-        }
-        Ok(())
+            Ok(take(group, cells))
+        })
     }
 
     fn dump_log(&self, take: &mut TakeOf<'_>) -> Result<(), Broken> {
@@ -539,7 +558,6 @@ type Owners = BTreeMap<Slot, Vec<(Piece, GroupId)>>;
 struct DataFound {
     rows: u64,
     bytes: u64,
-    chunks: u64,
     unmapped: u64,
 }
 

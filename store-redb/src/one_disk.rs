@@ -123,6 +123,10 @@ impl Disk for Part {
         self.disk.clear(self.at(range.start)..self.at(range.end))
     }
 
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        self.disk.punch(self.at(range.start)..self.at(range.end))
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.disk.sync_range(self.room())
     }

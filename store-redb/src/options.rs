@@ -2,8 +2,8 @@
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
-    BLOCK_BYTES, DELETED_ROWS_MAX, HANG_TIME, RING_BYTES_MAX, RING_BYTES_MIN, SCRUB_INTERVAL, SCRUB_RATE,
-    SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
+    BLOCK_BYTES, DELETED_ROWS_MAX, HANG_TIME, REDB_CACHE_BYTES, RING_BYTES_MAX, RING_BYTES_MIN,
+    SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
 use std::fmt;
@@ -49,7 +49,7 @@ pub struct CommitSample {
 /// Hears about every group commit, on the committer's thread. Must not block.
 pub type CommitTap = Arc<dyn Fn(CommitSample) + Send + Sync>;
 
-/// Hears when disk space becomes short, is gone, or is there again; on the checkpoint's thread. Must not block.
+/// Hears when disk space becomes short, is gone, or is there again; on one of the store's threads. Must not block.
 pub type SpaceTap = Arc<dyn Fn(Space) + Send + Sync>;
 
 /// What the scrubber tells.
@@ -93,16 +93,16 @@ pub struct Options {
     pub segment_bytes: u64,
     /// Applied bytes in memory that start a checkpoint.
     pub memtable_bytes: u64,
-    /// redb's page cache, in bytes.
+    /// The cache of stored rows, in bytes. Filters and indexes count against it. redb gets as much again, but at most 32 MiB.
     pub cache_bytes: usize,
-    /// A snapshot that is read for longer is aborted: it pins pages of redb, and the file grows for good. Must exceed the
+    /// A snapshot that is read for longer is aborted, because it keeps replaced rows on the disk. Must exceed the
     /// time that the largest group takes at the rate at which snapshots are sent.
     pub snapshot_time: Duration,
     /// Bytes per second that the scrubber reads at most; 0: there is none.
     pub scrub_rate: u64,
     /// From the beginning of one of its passes to the next.
     pub scrub_interval: Duration,
-    /// Rows and chunks that one transaction deletes of what no group maps any more.
+    /// Has no effect. Rows that no group maps any more are removed in one step.
     pub slice_rows: usize,
     /// The process ends when the disk does not return from a write of the log, or from a read, for so long; other calls may
     /// have a whole checkpoint to write, and get ten times as long.
@@ -155,6 +155,10 @@ impl Options {
             segment_bytes,
             ..self
         }
+    }
+
+    pub(crate) fn redb_cache_bytes(&self) -> usize {
+        self.cache_bytes.min(REDB_CACHE_BYTES)
     }
 
     /// Refuses sizes that the log can not have.

@@ -1,5 +1,6 @@
-//! redb's pages as bytes: its file header, what a page must hash to, which pages and rows one names. Only what it takes to
-//! verify them without redb, format 3 of its files; redb is pinned, and a test compares the two. No I/O.
+//! redb's pages as bytes: its file header, what a page must hash to, which pages and rows one names. This is the only
+//! module that knows version 3 of redb's file format. It knows enough to verify pages and to find the free ones. redb's version is
+//! pinned, and a test compares the two. No I/O.
 
 use crate::codec::Malformed;
 use crate::limits::PAGE_BYTES;
@@ -154,6 +155,101 @@ impl Commit {
         let start =
             PAGE_BYTES + stretch * stretch_bytes + self.stretch_header_pages * PAGE_BYTES + index * bytes;
         Ok(start..start + bytes)
+    }
+}
+
+/// Reads bytes of the state file at an offset.
+pub(crate) type ReadAt<'a, E> = dyn Fn(u64, &mut [u8]) -> Result<(), E> + 'a;
+
+impl Commit {
+    /// Adds all pages of a table of tables, and of its tables, to `live`. The file is `length` bytes long. Every page that
+    /// is read is verified.
+    pub(crate) fn collect_pages<E: From<Malformed>>(
+        &self,
+        tables: Tree,
+        length: u64,
+        read: &ReadAt<'_, E>,
+        live: &mut PageSet,
+    ) -> Result<(), E> {
+        let mut visit = |page: PageRef, widths: Option<Widths>| -> Result<Option<(Vec<u8>, Node)>, E> {
+            let place = self.place(page)?;
+            if place.end > length {
+                return Err(Malformed("a page of redb lies behind its end").into());
+            }
+            live.insert(&place);
+            let Some(widths) = widths else { return Ok(None) };
+            let mut bytes = vec![0; (place.end - place.start) as usize];
+            read(place.start, &mut bytes)?;
+            let node = verify(&bytes, page, widths)?;
+            Ok(Some((bytes, node)))
+        };
+        // Each entry is a tree, and whether its rows are trees themselves. Checksums rule out circles.
+        let mut trees = vec![(tables, true)];
+        while let Some((tree, has_trees)) = trees.pop() {
+            let mut pages: Vec<(PageRef, usize)> = tree.root.map(|root| (root, 0)).into_iter().collect();
+            // All leaves of a B-tree lie at one depth, so only the first one has to be read.
+            let mut leaf_depth = None;
+            while let Some((page, depth)) = pages.pop() {
+                let must_read = has_trees || leaf_depth != Some(depth);
+                match visit(page, must_read.then_some(tree.widths))? {
+                    Some((_, Node::Branch(children))) => {
+                        pages.extend(children.into_iter().map(|(child, _)| (child, depth + 1)));
+                    }
+                    Some((bytes, Node::Leaf(rows))) => {
+                        if *leaf_depth.get_or_insert(depth) != depth {
+                            return Err(Malformed("the leaves of a table lie at different depths").into());
+                        }
+                        for (_, row) in rows.into_iter().filter(|_| has_trees) {
+                            trees.push((Tree::of_row(&bytes[row])?, false));
+                        }
+                    }
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the ranges of a file of this `length` that hold neither a header nor a page of `live`.
+    pub(crate) fn pages_not_in(&self, live: &PageSet, length: u64) -> Vec<Range<u64>> {
+        let stretch_bytes = (self.stretch_header_pages + self.stretch_pages) * PAGE_BYTES;
+        let stretches = (PAGE_BYTES..length).step_by(stretch_bytes as usize);
+        let pages = stretches
+            .map(|start| start + self.stretch_header_pages * PAGE_BYTES..length.min(start + stretch_bytes));
+        pages.flat_map(|range| live.gaps(&range)).collect()
+    }
+}
+
+/// A set of the file's smallest pages, one bit each.
+#[derive(Debug, Default)]
+pub(crate) struct PageSet(Vec<u64>);
+
+impl PageSet {
+    /// Adds every page that this range of bytes touches.
+    pub(crate) fn insert(&mut self, bytes: &Range<u64>) {
+        for page in bytes.start / PAGE_BYTES..bytes.end.div_ceil(PAGE_BYTES) {
+            let word = (page / 64) as usize;
+            self.0.resize(self.0.len().max(word + 1), 0);
+            self.0[word] |= 1 << (page % 64);
+        }
+    }
+
+    /// Returns the ranges of whole pages within `bytes` that are not in the set.
+    pub(crate) fn gaps(&self, bytes: &Range<u64>) -> Vec<Range<u64>> {
+        let contains = |page: &u64| {
+            self.0
+                .get((page / 64) as usize)
+                .is_some_and(|word| word >> (page % 64) & 1 == 1)
+        };
+        let mut gaps: Vec<Range<u64>> = Vec::new();
+        for page in (bytes.start.div_ceil(PAGE_BYTES)..bytes.end / PAGE_BYTES).filter(|page| !contains(page))
+        {
+            match gaps.last_mut() {
+                Some(last) if last.end == page * PAGE_BYTES => last.end += PAGE_BYTES,
+                _ => gaps.push(page * PAGE_BYTES..(page + 1) * PAGE_BYTES),
+            }
+        }
+        gaps
     }
 }
 

@@ -1,8 +1,8 @@
 //! Whether a state and a log belong together, and to this node; and how a new pair comes to be. Neither is ever taken for empty beside
 //! the other one. What only the records can tell is left to `recover`.
 
-use crate::checkpoint::put_identity;
 use crate::codec::Malformed;
+use crate::commit::put_identity;
 use crate::disk::{Disk, Disks};
 use crate::error::{OpenError, io_error};
 use crate::guard::{Guard, Guarded};
@@ -14,7 +14,10 @@ use crate::overlay::view;
 use crate::pages;
 use crate::recover::open_error;
 use crate::state_file::{Backend, StateFile};
-use crate::tables::{Broken, CHUNKS, COLD, DATA, GROUPS, IDENTITY, IDENTITY_KEY, TOMBSTONES, unseal};
+use crate::tables::{
+    Broken, CHUNKS, COLD, DATA, GROUPS, IDENTITY, IDENTITY_KEY, OBJECTS, PAGES, PARTITIONS, TOMBSTONES,
+    unseal,
+};
 use redb::{Database, ReadableDatabase};
 use std::sync::Arc;
 
@@ -236,6 +239,9 @@ pub(crate) fn write_tables(database: &Database, remembered: &Remembered) -> Resu
         transaction.open_table(COLD)?;
         transaction.open_table(DATA)?;
         transaction.open_table(CHUNKS)?;
+        transaction.open_table(PARTITIONS)?;
+        transaction.open_table(OBJECTS)?;
+        transaction.open_table(PAGES)?;
         put_identity(&transaction, &remembered.encode())?;
         Ok(transaction.commit()?)
     };
@@ -254,7 +260,7 @@ pub(crate) fn open_redb(disk: Guarded, options: &Options) -> Result<(Arc<StateFi
     }
     let file = StateFile::new(disk, length);
     let database = redb::Builder::new()
-        .set_cache_size(options.cache_bytes)
+        .set_cache_size(options.redb_cache_bytes())
         .create_with_backend(Backend(Arc::clone(&file)));
     Ok((file, database.map_err(open_error)?))
 }

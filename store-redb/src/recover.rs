@@ -1,27 +1,30 @@
 //! Opening a store: what a crash left, what the groups were. Halts on what can not be a torn tail.
 
 use crate::codec::{Malformed, Reader, read_entry};
+use crate::commit::ReadHolds;
 use crate::disk::{Disk, Disks};
 use crate::engine::{Engine, Parts};
 use crate::error::{OpenError, io_error};
 use crate::group_log::{GroupLog, LogIndex, Placed, Row};
-use crate::header::{Header, Position, Remembered};
+use crate::header::{Header, Position, Remembered, has_runs};
 use crate::lifecycle::{Lifecycle, is_known, is_progress};
 use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES};
 use crate::log_file::LogFile;
 use crate::memory::Memory;
 use crate::options::{Identity, Options};
 use crate::order::Order;
-use crate::pair::{Pair, write_tables};
+use crate::pair::{Pair, identity_row, write_tables};
 use crate::record::{Born, Event, HEADER_BYTES, Installed, Op, OpId, ParsedWrite, RecordHeader, parse};
 use crate::ring::Ring;
+use crate::runs::Runs;
 use crate::span::Piece;
 use crate::store::worker_of;
-use crate::tables::{Base, Broken, COLD, GROUPS, TOMBSTONES, split_cold_key, unseal};
+use crate::tables::{Broken, COLD, GROUPS, TOMBSTONES, split_cold_key, unseal};
+use crate::upkeep::Upkeep;
 use multiraft::{
     Entry, GroupId, Index, Install, Payload, ReplicaId, Restored, RestoredGroup, Split, Tombstone,
 };
-use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, ReadableTableMetadata};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,6 +32,9 @@ use std::sync::Arc;
 /// What a start found, before it counts as one.
 pub(crate) struct Recovered {
     memories: Vec<Memory>,
+    runs: Runs,
+    read_holds: ReadHolds,
+    upkeep: Upkeep,
     pair: Pair,
     index: LogIndex,
     ring: Ring,
@@ -40,14 +46,17 @@ impl Recovered {
     pub(crate) fn find(disks: &Disks, identity: Identity, options: &Options) -> Result<Recovered, OpenError> {
         let mut pair = Pair::open(disks, identity, options)?;
         let header = pair.log.header();
-        let transaction = pair.database.begin_read().map_err(open_error)?;
+        let read_holds = ReadHolds::default();
+        let transaction = read_holds.begin_read(&pair.database).map_err(open_error)?;
         let mut scan = Scan::new(&pair.log, &header, &pair.remembered)?;
         scan.load(&transaction)?;
         scan.run()?;
-        let memories = open_memories(&transaction, &scan.groups, options.workers)?;
+        let has_runs = has_runs(&identity_row(&pair.database).map_err(open_error)?);
+        let runs = Runs::load(transaction, has_runs, options.cache_bytes).map_err(open_error)?;
+        let memories = open_memories(&runs, &scan.groups, options.workers)?;
         let rows = std::mem::take(&mut scan.rows);
         let (mut index, ring, groups) = scan.finish()?;
-        index.find_dead(&transaction, &rows).map_err(open_error)?;
+        let upkeep = Upkeep::at_start(&mut index, &rows, header.incarnation + 1);
         if pair.remembered.is_format_1() {
             // From here on that version refuses the file: it would take it for one without a log.
             pair.remembered.commits = 1;
@@ -55,6 +64,9 @@ impl Recovered {
         }
         Ok(Recovered {
             memories,
+            runs,
+            read_holds,
+            upkeep,
             pair,
             index,
             ring,
@@ -120,6 +132,9 @@ impl Recovered {
             index: self.index,
             ring: self.ring,
             memories: self.memories,
+            runs: self.runs,
+            read_holds: self.read_holds,
+            upkeep: self.upkeep,
         });
         if is_long {
             engine.shorten_log();
@@ -130,15 +145,15 @@ impl Recovered {
 
 /// Visits every row of a table, and fails if they are not as many as the table counts: redb does not verify the pages it
 /// reads, and a damaged one can hide rows.
-fn each_row<const N: usize>(
-    table: &ReadOnlyTable<&'static [u8; N], &'static [u8]>,
-    mut each: impl FnMut(&[u8; N], &[u8]) -> Result<(), Broken>,
+pub(crate) fn each_row<K: redb::Key + 'static>(
+    table: &ReadOnlyTable<K, &'static [u8]>,
+    mut each: impl for<'a> FnMut(K::SelfType<'a>, &[u8]) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     let mut seen = 0;
     let mut order = Order::of_all();
     for row in table.iter()? {
         let (key, row) = row?;
-        order.pass(key.value())?;
+        order.pass(K::as_bytes(&key.value()).as_ref())?;
         each(key.value(), row.value())?;
         seen += 1;
     }
@@ -169,15 +184,15 @@ fn older_log(missing: u64, reflected: u64) -> OpenError {
 }
 
 fn open_memories(
-    transaction: &ReadTransaction,
+    runs: &Runs,
     groups: &BTreeMap<GroupId, FoundGroup>,
     workers: usize,
 ) -> Result<Vec<Memory>, OpenError> {
-    let base = Arc::new(Base::open(transaction).map_err(open_error)?);
+    let view = runs.view().map_err(open_error)?;
     let mut memories: Vec<Memory> = (0..workers).map(|_| Memory::default()).collect();
     memories
         .iter_mut()
-        .for_each(|memory| memory.base = Some(Arc::clone(&base)));
+        .for_each(|memory| memory.version = Some(Arc::clone(&view.version)));
     for (group, found) in groups {
         let places = Arc::clone(&found.log.places);
         memories[worker_of(elder(groups, *group), workers)]

@@ -1,21 +1,51 @@
 //! Whether there is room for more: in the ring, in the memtables, on the disk. What is queued counts as taken, so that
 //! a turn which fills the room leaves the reserve to hard states and births that come later.
+//!
+//! Long before the memtables are full, the log's thread slows writes down. That needs no refusals, and it also slows the
+//! leaders whose follower this node is.
 
 use crate::engine::{Engine, lock};
-use crate::limits::{BLOCK_BYTES, MEMTABLE_FULL_FACTOR, RECORD_BYTES_SOFT};
+use crate::limits::{
+    BLOCK_BYTES, MEMTABLE_FULL_FACTOR, RECORD_BYTES_SOFT, THROTTLE_PAUSE_MAX, THROTTLED_RATE, THROTTLED_RUNS,
+};
 use multiraft::Room;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 impl Engine {
     /// What one worker may still take; each has an equal share, as all may take theirs at once.
     pub(crate) fn room(&self) -> Room {
         let share = self.options.workers as u64;
-        let space = self.disk_space();
-        let memory = MEMTABLE_FULL_FACTOR * self.memtable_limit();
+        let (space, disk_bytes) = self.disk_room();
+        let memory =
+            (MEMTABLE_FULL_FACTOR * self.options.memtable_bytes).saturating_sub(self.memtable_bytes());
+        let memory = if self.run_pressure() < 1.0 { memory } else { 0 };
         Room {
             log_bytes: self.log_room() / share,
-            memory_bytes: memory.saturating_sub(self.memtable_bytes()) / share,
+            // The disk limits a turn, but only `space` refuses for lack of it.
+            memory_bytes: (memory / share).min((disk_bytes / 2 / share).max(1)),
             space,
         }
+    }
+
+    /// Returns how far merges are behind: 0 if they keep up, and 1 if writes must be refused.
+    fn run_pressure(&self) -> f64 {
+        // Deletes must go on even if no merge fits, and without threads nothing promises a merge.
+        if !self.has_threads.load(Ordering::Relaxed) || !self.is_space_ample() {
+            return 0.0;
+        }
+        self.runs.shape().runs_max.saturating_sub(THROTTLED_RUNS) as f64 / THROTTLED_RUNS as f64
+    }
+
+    /// Returns how long the log should pause after it has written `bytes`.
+    pub(crate) fn throttle_pause(&self, bytes: u64) -> Duration {
+        let limit = self.options.memtable_bytes.max(1);
+        let excess = self
+            .memtable_bytes()
+            .saturating_sub((MEMTABLE_FULL_FACTOR - 1) * limit);
+        let pressure = (excess as f64 / limit as f64).max(self.run_pressure()).min(0.999);
+        let seconds = bytes as f64 / THROTTLED_RATE * pressure / (1.0 - pressure);
+        Duration::from_secs_f64(seconds).min(THROTTLE_PAUSE_MAX)
     }
 
     fn log_room(&self) -> u64 {

@@ -10,13 +10,14 @@ use crate::codec::Malformed;
 use crate::engine::{Engine, lock};
 use crate::header::Position;
 use crate::limits::{
-    BLOCK_BYTES, PAGE_BYTES, SCRUB_BYTES_MAX, SCRUB_BYTES_MIN, SCRUB_DELAY, SCRUB_NICE, SCRUB_SLICES,
+    BLOCK_BYTES, PAGE_BYTES, SCRUB_BYTES_MAX, SCRUB_BYTES_MIN, SCRUB_DELAY, SCRUB_NICE, SCRUB_READ_ATTEMPTS,
+    SCRUB_READ_PAUSE, SCRUB_SLICES,
 };
 use crate::options::Scrubbed;
 use crate::pages::{Commit, DEPTH_MAX, Node, PageRef, RowPlace, Tree, Widths, verify};
 use crate::record::{HEADER_BYTES, RecordHeader};
 use crate::state_file::StateFile;
-use crate::tables::unseal;
+use crate::tables::{PAGES, unseal};
 use std::io;
 use std::ops::Range;
 use std::sync::PoisonError;
@@ -31,6 +32,8 @@ pub(crate) struct Scrub {
     bytes: u64,
     /// `None`: no pass is under way.
     began: Option<Instant>,
+    /// The slices in a row in which a read failed.
+    failed_reads: u32,
     /// What was read, by kind.
     #[cfg(test)]
     pub(crate) seen: Vec<(String, Range<u64>)>,
@@ -77,20 +80,29 @@ pub(crate) struct Slice {
     pub(crate) is_last: bool,
 }
 
-/// What is wrong, in words.
+/// The reason why a slice failed.
 #[derive(Debug)]
-struct Damage(String);
+enum Fault {
+    /// Bytes were read, and are wrong.
+    Damage(String),
+    /// A read failed. That says nothing about what is stored.
+    Unreadable(io::Error),
+}
 
-impl From<Malformed> for Damage {
-    fn from(malformed: Malformed) -> Damage {
+use Fault::Damage;
+
+impl From<Malformed> for Fault {
+    fn from(malformed: Malformed) -> Fault {
         Damage(malformed.0.to_string())
     }
 }
 
-/// What the medium does not give back is lost as well.
-impl From<io::Error> for Damage {
-    fn from(error: io::Error) -> Damage {
-        Damage(format!("it can not be read: {error}"))
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Fault {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Damage(format!("the file is cut short: {error}")),
+            _ => Fault::Unreadable(error),
+        }
     }
 }
 
@@ -107,9 +119,18 @@ impl Engine {
         scrub.bytes += budget.read;
         #[cfg(test)]
         scrub.seen.append(&mut budget.seen);
-        let is_last = is_last.unwrap_or_else(|damage| {
-            self.counters.scrub_errors.fetch_add(1, Ordering::Relaxed);
-            self.corrupt("scrub", &damage.0)
+        scrub.failed_reads = if is_last.is_ok() {
+            0
+        } else {
+            scrub.failed_reads + 1
+        };
+        let is_last = is_last.unwrap_or_else(|fault| match fault {
+            Fault::Unreadable(_) if scrub.failed_reads < SCRUB_READ_ATTEMPTS => false,
+            Fault::Unreadable(error) => self.write_failed("read the store to scrub it", &error),
+            Damage(what) => {
+                self.counters.scrub_errors.fetch_add(1, Ordering::Relaxed);
+                self.corrupt("scrub", &what)
+            }
         });
         if is_last {
             self.end_pass(&mut scrub, began);
@@ -140,7 +161,7 @@ impl Engine {
     }
 
     /// True: the pass is done.
-    fn scrub_stage(&self, stage: &mut Stage, budget: &mut Budget) -> Result<bool, Damage> {
+    fn scrub_stage(&self, stage: &mut Stage, budget: &mut Budget) -> Result<bool, Fault> {
         match stage {
             Stage::Headers => {
                 self.scrub_headers(budget)?;
@@ -162,7 +183,7 @@ impl Engine {
         Ok(false)
     }
 
-    fn scrub_headers(&self, budget: &mut Budget) -> Result<(), Damage> {
+    fn scrub_headers(&self, budget: &mut Budget) -> Result<(), Fault> {
         let decayed = self.log.decayed_slots()?;
         budget.read += 2 * BLOCK_BYTES;
         match decayed[..] {
@@ -186,12 +207,12 @@ impl Engine {
         budget: &mut Budget,
         which: fn(&Commit) -> Tree,
         row: Option<CheckRow>,
-    ) -> Result<bool, Damage> {
+    ) -> Result<bool, Fault> {
         let head = self.state.head();
         let Some(bytes) = &head.bytes else {
             return Ok(false); // it is being written
         };
-        let mut read = || -> Result<bool, Damage> {
+        let mut read = || -> Result<bool, Fault> {
             let mut stored = [0; crate::pages::HEADER_BYTES];
             self.state.read_stored(0, &mut stored)?;
             if stored != *bytes {
@@ -216,7 +237,7 @@ impl Engine {
     }
 
     /// True: the log is done.
-    fn scrub_log(&self, at: &mut Position, until: u64, budget: &mut Budget) -> Result<bool, Damage> {
+    fn scrub_log(&self, at: &mut Position, until: u64, budget: &mut Budget) -> Result<bool, Fault> {
         while !budget.is_spent() {
             let tail = lock(&self.ring).tail();
             if tail.sequence > at.sequence {
@@ -236,7 +257,7 @@ impl Engine {
     }
 
     /// Verifies a record that is durable; returns where the next one is.
-    fn scrub_record(&self, at: Position, budget: &mut Budget) -> Result<Position, Damage> {
+    fn scrub_record(&self, at: Position, budget: &mut Budget) -> Result<Position, Fault> {
         let ready = lock(&self.ring).ring.ready();
         for offset in [at.offset, 0] {
             if offset + BLOCK_BYTES > ready {
@@ -267,7 +288,7 @@ impl Engine {
         header: &RecordHeader,
         mut record: Vec<u8>,
         budget: &mut Budget,
-    ) -> Result<(), Damage> {
+    ) -> Result<(), Fault> {
         let first = record.len();
         record.resize(HEADER_BYTES + header.payload_bytes as usize, 0);
         if let Some(rest) = record.get_mut(first..).filter(|rest| !rest.is_empty()) {
@@ -293,8 +314,7 @@ impl Engine {
         if rate == 0 {
             return;
         }
-        // Refused, it is no less correct.
-        let _ = rustix::process::nice(SCRUB_NICE);
+        crate::system::lower_priority(SCRUB_NICE);
         let slice_bytes = (rate / SCRUB_SLICES).clamp(SCRUB_BYTES_MIN, SCRUB_BYTES_MAX);
         self.rest_from_scrubbing(SCRUB_DELAY.min(interval));
         while !self.is_stopping() {
@@ -312,7 +332,8 @@ impl Engine {
                 return;
             }
             let due = Duration::from_secs_f64(slice.bytes.max(PAGE_BYTES) as f64 / rate as f64);
-            self.rest_from_scrubbing(due.saturating_sub(began.elapsed()));
+            let pause = SCRUB_READ_PAUSE * lock(&self.scrub).failed_reads;
+            self.rest_from_scrubbing(due.saturating_sub(began.elapsed()).max(pause));
         }
     }
 
@@ -360,7 +381,7 @@ impl Budget {
 /// Verifies a row.
 type CheckRow = fn(&[u8], &[u8]) -> Result<(), Malformed>;
 
-/// All rows of all our tables are sealed.
+/// Verifies a sealed row.
 fn unsealed(key: &[u8], row: &[u8]) -> Result<(), Malformed> {
     unseal(key, row).map(drop)
 }
@@ -380,7 +401,7 @@ impl Reader<'_> {
         tables: &mut Tables,
         budget: &mut Budget,
         row: Option<CheckRow>,
-    ) -> Result<bool, Damage> {
+    ) -> Result<bool, Fault> {
         while !budget.is_spent() {
             let Some((name, tree)) = self.next_table(all, tables.done.as_deref(), budget)? else {
                 return Ok(true);
@@ -406,7 +427,7 @@ impl Reader<'_> {
         all: Tree,
         done: Option<&[u8]>,
         budget: &mut Budget,
-    ) -> Result<Option<(Vec<u8>, Tree)>, Damage> {
+    ) -> Result<Option<(Vec<u8>, Tree)>, Fault> {
         let mut next: Option<(Vec<u8>, Tree)> = None;
         let mut take = |name: &[u8], row: &[u8]| {
             if next.is_none() && done.is_none_or(|done| name > done) {
@@ -441,9 +462,11 @@ impl Reader<'_> {
         rest: &mut Rest,
         budget: &mut Budget,
         row: Option<CheckRow>,
-    ) -> Result<bool, Damage> {
+    ) -> Result<bool, Fault> {
         let name = String::from_utf8_lossy(&rest.name).into_owned();
-        let mut check = |key: &[u8], value: &[u8]| row.map_or(Ok(()), |row| row(key, value));
+        // Only redb's checksum covers a page of an object here. Readers verify the blocks in it.
+        let check_row = row.filter(|_| name != redb::TableHandle::name(&PAGES));
+        let mut check = |key: &[u8], value: &[u8]| check_row.map_or(Ok(()), |row| row(key, value));
         let mut walk = Walk {
             reader: self,
             kind: &name,
@@ -456,7 +479,10 @@ impl Reader<'_> {
         let walked = walk.tree(tree, budget);
         rest.after = walk.after.take();
         rest.rows += walk.rows;
-        let is_done = walked.map_err(|damage| Damage(format!("table {name}: {}", damage.0)))?;
+        let is_done = walked.map_err(|fault| match fault {
+            Damage(what) => Damage(format!("table {name}: {what}")),
+            unreadable => unreadable,
+        })?;
         // Rows can be counted only while nothing changes them.
         if is_done && rest.since == self.changes {
             same_rows(&name, rest.rows, tree.rows)?;
@@ -470,7 +496,7 @@ impl Reader<'_> {
         widths: Widths,
         kind: &str,
         budget: &mut Budget,
-    ) -> Result<(Vec<u8>, Node), Damage> {
+    ) -> Result<(Vec<u8>, Node), Fault> {
         let place = self.commit.place(page)?;
         if place.end > self.file.bytes() {
             return Err(Damage("a page of redb lies behind its end".into()));
@@ -495,7 +521,7 @@ impl Node {
     }
 }
 
-fn same_rows(name: &str, found: u64, expected: u64) -> Result<(), Damage> {
+fn same_rows(name: &str, found: u64, expected: u64) -> Result<(), Fault> {
     match found == expected {
         true => Ok(()),
         false => Err(Damage(format!(
@@ -523,14 +549,14 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// True: the end was reached.
-    fn tree(&mut self, tree: Tree, budget: &mut Budget) -> Result<bool, Damage> {
+    fn tree(&mut self, tree: Tree, budget: &mut Budget) -> Result<bool, Fault> {
         match tree.root {
             None => Ok(true),
             Some(root) => self.page(root, 0, budget),
         }
     }
 
-    fn page(&mut self, page: PageRef, depth: usize, budget: &mut Budget) -> Result<bool, Damage> {
+    fn page(&mut self, page: PageRef, depth: usize, budget: &mut Budget) -> Result<bool, Fault> {
         if depth > DEPTH_MAX {
             return Err(Damage("redb's pages name each other in a circle".into()));
         }
@@ -558,7 +584,7 @@ impl Walk<'_> {
 
     /// False: all of it was verified before. A slice must come further, whatever it may read: the last leaf of the one
     /// before is read again when the key behind it in the branch is not its last one.
-    fn leaf(&mut self, bytes: &[u8], rows: &[RowPlace]) -> Result<bool, Damage> {
+    fn leaf(&mut self, bytes: &[u8], rows: &[RowPlace]) -> Result<bool, Fault> {
         let mut before: Option<&[u8]> = None;
         for (key, value) in rows {
             let key = &bytes[key.clone()];

@@ -21,10 +21,16 @@ impl Slot {
     /// The stored key of a user key.
     pub(crate) fn key(self, user_key: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(SLOT_BYTES + user_key.len());
+        self.put_key(user_key, &mut key);
+        key
+    }
+
+    /// Replaces the content of `key` with the stored key of a user key.
+    pub(crate) fn put_key(self, user_key: &[u8], key: &mut Vec<u8>) {
+        key.clear();
         key.extend_from_slice(&self.incarnation.to_be_bytes());
         key.extend_from_slice(&self.counter.to_be_bytes());
         key.extend_from_slice(user_key);
-        key
     }
 
     /// The first stored key behind every key of this slot.

@@ -1,14 +1,13 @@
-//! Snapshots on their way out: one group's rows as of one checkpoint, in bounded chunks, under one read transaction.
-//! Such a transaction pins pages, and the file grows for good: readers are bounded in number and time.
+//! Snapshots on their way out: one group's rows as of one checkpoint, in bounded chunks. A reader keeps the extents of its
+//! group from being deleted, so readers are bounded in number and time.
 
 use crate::engine::{Engine, lock};
 use crate::group_log::Row;
 use crate::install::Rows;
 use crate::limits::SNAPSHOTS_MAX;
-use crate::order::Order;
+use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, Runs, Version};
 use crate::slot::Slot;
-use crate::span::Piece;
-use crate::tables::{Base, Broken, GROUPS, group_key, unseal};
+use crate::tables::{Broken, GROUPS, group_key, unseal};
 use bytes::Bytes;
 use multiraft::{EntryId, GroupId, Membership, ReplicaId};
 use std::collections::VecDeque;
@@ -44,24 +43,43 @@ pub struct Snapshot {
     reader: Arc<Reader>,
     row: Row,
     group: GroupId,
-    /// What is still to be read.
-    rest: VecDeque<Piece>,
-    /// The stored key to go on with; `None`: the start of the next piece.
-    next: Option<Vec<u8>>,
 }
 
-#[derive(Debug)]
 struct Reader {
     begun: Instant,
-    /// `None`: aborted.
-    base: Mutex<Option<Held>>,
+    /// `None` once the snapshot is aborted.
+    rest: Mutex<Option<Rest>>,
 }
 
-struct Held(Arc<Base>);
+/// The rows that are still to be read.
+struct Rest {
+    version: Arc<Version>,
+    ranges: VecDeque<KeyRange>,
+    cursor: Option<Cursor>,
+    /// A row that was read, but did not fit into the last chunk.
+    next: Option<(Bytes, Bytes)>,
+}
 
-impl fmt::Debug for Held {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Held")
+impl Rest {
+    fn next_row(&mut self, runs: &Runs) -> Result<Option<(Bytes, Bytes)>, Broken> {
+        while self.next.is_none() {
+            if let Some(cursor) = &mut self.cursor
+                && cursor.advance(runs)?
+            {
+                let key = Bytes::copy_from_slice(Slot::user_key(cursor.key())?);
+                self.next = cursor.read(runs, Depth::Whole)?.map(|value| (key, value.bytes));
+            } else if let Some(range) = self.ranges.pop_front() {
+                self.cursor = Some(Cursor::new(
+                    &self.version,
+                    range,
+                    Direction::Forward,
+                    Access::Bulk,
+                ));
+            } else {
+                break;
+            }
+        }
+        Ok(self.next.take())
     }
 }
 
@@ -88,10 +106,8 @@ impl Snapshot {
         Ok(Snapshot {
             engine: Arc::clone(engine),
             reader,
-            rest: row.places.pieces().to_vec().into(),
             row,
             group,
-            next: None,
         })
     }
 
@@ -125,51 +141,24 @@ impl Snapshot {
         if self.reader.begun.elapsed() >= self.engine.options.snapshot_time {
             self.reader.abort();
         }
-        let base = self.reader.base()?;
-        let mut rows = Rows::new();
-        let mut bytes = 0;
-        while let Some(piece) = self.rest.front().cloned() {
-            let read = self.read_piece(&base, &piece, bytes_max, &mut bytes, &mut rows);
-            match read {
-                // A stop closes redb, and does not wait for whoever sends snapshots.
+        let mut rest = lock(&self.reader.rest);
+        let rest = rest.as_mut().ok_or(Aborted)?;
+        let (mut rows, mut bytes) = (Rows::new(), 0);
+        loop {
+            let row = match rest.next_row(&self.engine.runs) {
+                Ok(Some(row)) => row,
+                Ok(None) => return Ok(rows),
+                // A stop closes redb, and does not wait for the senders of snapshots.
                 Err(_) if self.engine.is_stopping() => return Err(Aborted),
                 Err(broken) => self.engine.broken("read a snapshot", broken),
-                Ok(true) => {
-                    self.rest.pop_front();
-                    self.next = None;
-                }
-                Ok(false) => break,
+            };
+            bytes += row.0.len() + row.1.len();
+            if bytes > bytes_max && !rows.is_empty() {
+                rest.next = Some(row);
+                return Ok(rows);
             }
+            rows.push(row);
         }
-        Ok(rows)
-    }
-
-    /// True: the piece is read to its end.
-    fn read_piece(
-        &mut self,
-        base: &Base,
-        piece: &Piece,
-        bytes_max: usize,
-        bytes: &mut usize,
-        rows: &mut Rows,
-    ) -> Result<bool, Broken> {
-        let lower = self.next.take().unwrap_or_else(|| piece.span.lower(piece.slot));
-        let upper = piece.span.upper(piece.slot);
-        let mut order = Order::within(&lower, Some(&upper));
-        for row in base.data.range(lower.as_slice()..upper.as_slice())? {
-            let (stored_key, row) = row?;
-            let stored_key = stored_key.value();
-            order.pass(stored_key)?;
-            let key = Bytes::copy_from_slice(Slot::user_key(stored_key)?);
-            let value = base.value(stored_key, row.value())?;
-            *bytes += key.len() + value.len();
-            if *bytes > bytes_max && !rows.is_empty() {
-                self.next = Some(stored_key.to_vec());
-                return Ok(false);
-            }
-            rows.push((key, value));
-        }
-        Ok(true)
     }
 }
 
@@ -180,13 +169,8 @@ impl fmt::Debug for Snapshot {
 }
 
 impl Reader {
-    fn base(&self) -> Result<Arc<Base>, Aborted> {
-        let held = lock(&self.base);
-        held.as_ref().map(|held| Arc::clone(&held.0)).ok_or(Aborted)
-    }
-
     fn abort(&self) {
-        *lock(&self.base) = None;
+        *lock(&self.rest) = None;
     }
 }
 
@@ -198,7 +182,7 @@ impl Engine {
         log.is_some_and(|log| log.replica == row.replica && log.truncated.index <= row.applied.index)
     }
 
-    /// Ends the snapshots that are read for too long. Called where it helps: before redb frees pages.
+    /// Ends the snapshots that are read for too long.
     pub(crate) fn abort_overdue_snapshots(&self) {
         self.abort_snapshots(self.options.snapshot_time);
     }
@@ -212,19 +196,26 @@ impl Engine {
     }
 }
 
-/// The group's row and the rows of its state, as of one transaction.
+/// The group's row and the rows of its state, as of the last durable commit.
 fn read_row(engine: &Engine, group: GroupId) -> Result<Option<(Arc<Reader>, Row)>, Broken> {
-    let transaction = engine.begin_read()?;
+    let view = engine.runs.view()?;
     let key = group_key(group);
-    let table = transaction.open_table(GROUPS)?;
+    let table = view.transaction.open_table(GROUPS)?;
     let Some(row) = table.get(&key)? else {
         return Ok(None);
     };
     let row = Row::decode(unseal(&key, row.value())?)?;
-    let base = Arc::new(Base::open(&transaction)?);
+    let ranges: Vec<KeyRange> = row.places.pieces().iter().map(KeyRange::of).collect();
+    let version = Arc::new(view.version.restricted_to(&ranges));
+    let rest = Rest {
+        version,
+        ranges: ranges.into(),
+        cursor: None,
+        next: None,
+    };
     let reader = Reader {
         begun: Instant::now(),
-        base: Mutex::new(Some(Held(base))),
+        rest: Mutex::new(Some(rest)),
     };
     Ok(Some((Arc::new(reader), row)))
 }

@@ -1,307 +1,338 @@
-//! Space on the disk: what is free, against what the next checkpoints may need at worst. Decides when the state must not grow any
-//! more, and when a checkpoint may be tried. The log has its space from the start. Knows nothing of commands.
+//! Accounts for disk space. Only the file system's free space counts. The state file is sparse, and redb may write into a
+//! hole although it has free pages, so free pages count only after the sweep has returned them.
 //!
-//! A checkpoint writes copies of the pages that it changes, and the old ones are free only after it. So its need is bounded by
-//! what it changes, and by all that the state file holds.
+//! Two rules keep the disk from ever being full:
 //!
-//! Even a delete needs space: it must be written before it can free anything. So growth is refused as soon as there might not be
-//! space for two checkpoints: one with what is in memory, and a second one with deletes. While space is short, checkpoints start
-//! at a fraction of the memtables' limit, so that the second one is small.
+//! * Every batch checks the free space just before it is written. A flush leaves room for commits, a merge also for the
+//!   next flush, and a snapshot for everything.
+//! * Admission stops early enough that the next flush, a round of deletes and a merge step always fit. Deletes are flushed
+//!   as tombstones, merges drop the rows that they hide, and the sweep returns the pages. So deleting always frees space.
 //!
-//! The disk is asked for its free space once a second and after every checkpoint; in between the memtables' growth counts against
-//! it. Pages that are free inside the state file count only once they were counted, which reads the whole file. That is done only
-//! when the disk's own free space does not suffice, and seldom.
+//! The log has its space from the start.
 
 use crate::engine::{Engine, lock};
-use crate::limits::{
-    DELETED_ENTRY_BYTES, NEED_BYTES_FIXED, PAGE_BYTES, PAGES_PER_ENTRY_PERCENT, SHORT_SHARE,
-    SPACE_COUNT_PATIENCE, STAGED_BYTES_MAX,
-};
-use crate::memory::{Frozen, Size};
-use crate::tables::Broken;
-use multiraft::Space;
+use crate::limits::{DELETES_FLUSH_AFTER, NEED_BYTES_FIXED, PAGE_BYTES, RECOUNT_BYTES, SHORT_SHARE};
+use crate::memory::Size;
+use crate::runs::Geometry;
+use multiraft::{Index, Space};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Space as last looked at. All in bytes.
+/// The space as it was last read. All figures are bytes.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    /// What the disk says.
+    /// The free space of the file system, or `u64::MAX` if the disk does not report it.
     free: AtomicU64,
-    /// What a checkpoint can have: what is free, and what redb can reuse.
-    available: AtomicU64,
-    /// What the state file takes on the disk.
-    written: AtomicU64,
-    /// Of that, pages that hold nothing, as of the last count.
-    reusable: AtomicU64,
-    /// An entry of what was frozen last, on average: for the estimate of what is staged.
-    entry_bytes: AtomicU64,
-    /// The checkpoint's thread has work that waits for space.
+    /// The blocks of the state file.
+    used: AtomicU64,
+    /// An estimate of the pages that became free since the last sweep.
+    freed: AtomicU64,
+    /// The entries that were accepted but not applied at the last count.
+    unapplied: AtomicU64,
+    /// The entries that were submitted since that count.
+    pub(crate) appended: AtomicU64,
+    /// False once the file system has refused to punch a hole.
+    pub(crate) can_punch: AtomicBool,
+    /// Set periodically, so that a busy store is swept, too.
+    pub(crate) wants_sweep: AtomicBool,
+    /// Set if the checkpoint thread has work that waits for space.
     pub(crate) is_blocked: AtomicBool,
-    /// As last worked out; see `Engine::disk_space`.
+    /// The last result of `Engine::disk_space`.
     state: AtomicU8,
-    counted: Mutex<Counted>,
-    told: Mutex<Space>,
+    hurry: Mutex<Hurry>,
+    reported: Mutex<Space>,
 }
 
-/// The last count of redb's pages.
+/// The state of the checkpoints that are written before their time.
 #[derive(Debug, Default)]
-struct Counted {
-    /// When, and how long it took.
-    at: Option<(Instant, Duration)>,
-    /// Checkpoints before it.
-    checkpoints: u64,
-    /// Checkpoints without news since space became short: what one frees can be reused only after the next.
+struct Hurry {
+    /// The checkpoints without new writes since space became short.
     settled: u64,
+    /// When tombstones were first seen in the active memtables.
+    deletes_since: Option<Instant>,
 }
 
-/// What a checkpoint may have to write.
-#[derive(Clone, Copy, Debug, Default)]
-struct Work {
-    /// Keys written or removed, and their bytes in memory.
-    entries: u64,
-    bytes: u64,
-    /// Bytes of the log that may go to the cold table.
-    log_bytes: u64,
+/// The space that must be free for each level of [`Space`].
+struct Needs {
+    low: u64,
+    short: u64,
+    ample: u64,
 }
 
 impl Default for Watch {
     fn default() -> Watch {
         Watch {
             free: AtomicU64::new(u64::MAX),
-            available: AtomicU64::new(u64::MAX),
-            written: AtomicU64::new(0),
-            reusable: AtomicU64::new(0),
-            entry_bytes: AtomicU64::new(2 * crate::limits::MEMTABLE_ENTRY_OVERHEAD),
+            used: AtomicU64::new(0),
+            // An earlier process may have left any number of free pages.
+            freed: AtomicU64::new(u64::MAX / 2),
+            unapplied: AtomicU64::new(0),
+            appended: AtomicU64::new(0),
+            can_punch: AtomicBool::new(true),
+            wants_sweep: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             state: AtomicU8::new(0),
-            counted: Mutex::default(),
-            told: Mutex::default(),
+            hurry: Mutex::default(),
+            reported: Mutex::default(),
         }
     }
 }
 
 impl Watch {
-    fn get(&self, value: fn(&Watch) -> &AtomicU64) -> u64 {
-        value(self).load(Ordering::Relaxed)
-    }
-
-    /// What the disk has free, as last looked at; `u64::MAX`: not known.
     pub(crate) fn free(&self) -> u64 {
-        self.get(|watch| &watch.free)
+        self.free.load(Ordering::Relaxed)
     }
 
-    /// Pages inside the state file that hold nothing, as last counted.
-    pub(crate) fn reusable(&self) -> u64 {
-        self.get(|watch| &watch.reusable)
+    pub(crate) fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
     }
 
-    /// False: the disk says nothing about its space.
-    fn is_known(&self) -> bool {
-        self.free() != u64::MAX
+    pub(crate) fn freed(&self) -> u64 {
+        self.freed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_freed(&self, bytes: u64) {
+        self.freed.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Records a sweep that began when [`Watch::freed`] was `bytes`.
+    pub(crate) fn note_returned(&self, bytes: u64) {
+        self.freed.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
 impl Engine {
-    /// Looks how much space there is. On the checkpoint's thread.
-    pub(crate) fn look_at_space(&self) {
-        // A disk that can not say it now said it before.
-        let Ok(found) = self.state.space() else { return };
-        self.space.free.store(found.free, Ordering::Relaxed);
-        if !self.space.is_known() {
-            return;
-        }
-        let (free, written) = (found.free, found.used.min(self.state.bytes()));
-        self.space.written.store(written, Ordering::Relaxed);
-        if free >= self.needed() {
-            self.space.reusable.store(0, Ordering::Relaxed);
-        } else if !self.is_hurried.load(Ordering::Relaxed) {
-            self.count_pages(written);
-        }
-        let available = free.saturating_add(self.space.reusable());
-        self.space.available.store(available, Ordering::Relaxed);
-        self.tell_space();
+    pub(crate) fn geometry(&self) -> Geometry {
+        Geometry::new(self.options.memtable_bytes, self.runs.shape().bytes)
     }
 
-    /// How much space there is, as far as is known now.
-    pub(crate) fn disk_space(&self) -> Space {
-        if !self.space.is_known() {
-            return Space::Ample;
+    /// Asks the disk for its free space, and returns the bytes that can be written.
+    pub(crate) fn read_free_space(&self) -> u64 {
+        // If the query fails, the previous values stay.
+        if let Ok(found) = self.state.space() {
+            self.space.free.store(found.free, Ordering::Relaxed);
+            self.space
+                .used
+                .store(found.used.min(self.state.bytes()), Ordering::Relaxed);
         }
-        let available = self.space.get(|watch| &watch.available);
-        let (first, second) = (self.need(self.work()), self.second());
-        let now = if available >= first + second {
-            Space::Ample
-        } else if available >= first + second / 2 {
-            Space::Short
-        } else if available >= first {
-            Space::Low
+        self.available()
+    }
+
+    /// A file system that cannot punch holes usually has no sparse files either, so redb's free pages can be counted.
+    fn available(&self) -> u64 {
+        match self.space.can_punch.load(Ordering::Relaxed) {
+            true => self.space.free(),
+            false => self.space.free().saturating_add(self.reusable()),
+        }
+    }
+
+    /// Reads the free space, and reports a change of its level.
+    pub(crate) fn look_at_space(&self) {
+        self.read_free_space();
+        self.count_unapplied();
+        // The lock orders the reports of the two threads that look.
+        let mut reported = lock(&self.space.reported);
+        let now = self.disk_space();
+        if std::mem::replace(&mut *reported, now) != now {
+            self.options.on_space.iter().for_each(|tap| tap(now));
+            self.wake_upkeep();
+        }
+    }
+
+    /// Returns an estimate of the bytes that a sweep would return.
+    pub(crate) fn reusable(&self) -> u64 {
+        let objects = self.runs.ledger.object_bytes.load(Ordering::Relaxed);
+        let file = if self.space.free() == u64::MAX {
+            self.state.bytes()
         } else {
-            Space::Gone
+            self.space.used()
         };
-        self.space.state.store(now as u8, Ordering::Relaxed);
-        now
+        match self.runs.shape().has_legacy && self.space.freed() >= u64::MAX / 2 {
+            true => self.space.freed() - u64::MAX / 2, // the size of the rows of format 2 is not known
+            false => self.space.freed().min(file.saturating_sub(objects)),
+        }
+    }
+
+    /// Returns the level of the free space, and the bytes that may be written before the level falls.
+    pub(crate) fn disk_room(&self) -> (Space, u64) {
+        let available = self.available();
+        let mut needs = self.needs();
+        // Entries that were applied since the last count are counted twice. That matters only near the limit.
+        if available < needs.ample && self.space.appended.load(Ordering::Relaxed) >= RECOUNT_BYTES {
+            self.count_unapplied();
+            needs = self.needs();
+        }
+        let levels = [
+            (Space::Ample, needs.ample),
+            (Space::Short, needs.short),
+            (Space::Low, needs.low),
+        ];
+        let level = levels
+            .into_iter()
+            .find_map(|(space, need)| Some((space, available.checked_sub(need)?)));
+        let (space, slack) = level.unwrap_or((Space::Gone, 0));
+        self.space.state.store(space as u8, Ordering::Relaxed);
+        (space, slack)
+    }
+
+    pub(crate) fn disk_space(&self) -> Space {
+        self.disk_room().0
     }
 
     pub(crate) fn is_space_ample(&self) -> bool {
         self.space.state.load(Ordering::Relaxed) == Space::Ample as u8
     }
 
-    /// What must be available for the state to grow.
+    /// Returns the space that must be free for the state to grow.
     pub(crate) fn needed(&self) -> u64 {
-        self.need(self.work()) + self.second()
+        self.needs().ample
     }
 
-    /// The memtables' bytes at which a checkpoint starts.
-    pub(crate) fn memtable_limit(&self) -> u64 {
-        match self.is_space_ample() {
-            true => self.options.memtable_bytes,
-            false => self.options.memtable_bytes / SHORT_SHARE,
+    /// Returns the space that must be free for deletes to be accepted.
+    pub(crate) fn needed_for_deletes(&self) -> u64 {
+        self.needs().low
+    }
+
+    fn needs(&self) -> Needs {
+        let memtable = self.options.memtable_bytes;
+        let flush = self.flush_need();
+        // A small store cannot need more for a merge than it holds.
+        let stored = self.runs.shape().bytes.max(self.space.used());
+        let low = flush + self.commit_reserve() + self.geometry().merge_reserve().min(2 * (stored + flush));
+        // The last entry of a turn may exceed the turn's room.
+        let entry = (self.record_bytes_max() as u64).min(memtable / 4);
+        let short = low + memtable / SHORT_SHARE + entry / 2;
+        Needs {
+            low,
+            short,
+            ample: short + entry,
         }
     }
 
-    /// Whether the checkpoint of what is frozen fits. If it does not, snapshots that are read are ended, for the pages
-    /// that they pin.
-    pub(crate) fn may_checkpoint(&self, frozen: &[Arc<Frozen>]) -> bool {
-        let tables = frozen.iter().map(|frozen| &frozen.table);
-        let pairs = tables.clone().flat_map(|table| table.slots.values());
-        let work = Work {
-            entries: pairs.map(|pairs| pairs.len() as u64).sum(),
-            bytes: tables.map(|table| table.size.bytes).sum(),
-            ..self.work()
+    /// Returns an upper bound of what flushing all accepted writes takes.
+    pub(crate) fn flush_need(&self) -> u64 {
+        let [unapplied, appended] =
+            [&self.space.unapplied, &self.space.appended].map(|bytes| bytes.load(Ordering::Relaxed));
+        self.flush_bound(self.memtable_size()) + (unapplied + appended) / 4 * 5
+    }
+
+    /// A key is stored in its row and may be repeated in the index. Each partition gets an extent with a partly filled page.
+    fn flush_bound(&self, size: Size) -> u64 {
+        let extents = self.runs.shape().partitions.min(size.entries);
+        (size.bytes + size.key_bytes) / 8 * 9 + extents * 4 * PAGE_BYTES
+    }
+
+    /// Returns the space for a few durable commits. Each writes redb's allocator state, and may write every partition.
+    pub(crate) fn commit_reserve(&self) -> u64 {
+        let shape = self.runs.shape();
+        NEED_BYTES_FIXED
+            + 3 * (self.state.bytes() / PAGE_BYTES / 2 + 8 * shape.parts + 256 * shape.partitions)
+    }
+
+    /// Counts the entries that are in the log or on their way there, and that no memtable reflects yet.
+    fn count_unapplied(&self) {
+        let queued = {
+            let queue = lock(&self.queue);
+            self.space.appended.store(0, Ordering::Relaxed);
+            queue.ring_bytes()
         };
-        if let Some(average) = work.bytes.checked_div(work.entries) {
-            self.space.entry_bytes.store(average.max(1), Ordering::Relaxed);
+        if self.space.free() / 4 > self.options.ring_bytes + 4 * self.options.memtable_bytes {
+            return self.space.unapplied.store(0, Ordering::Relaxed); // even a full ring would not matter
         }
-        let has_chores = self.has_chores();
-        self.fits_or_waits(if has_chores { self.with_chores(work) } else { work })
+        let index = lock(&self.index);
+        let mut applied = std::collections::BTreeMap::new();
+        for worker in 0..self.options.workers {
+            let memory = self.memory(worker);
+            let tables = memory
+                .frozen
+                .iter()
+                .map(|frozen| &frozen.table)
+                .chain([&memory.active]);
+            let groups = tables.flat_map(|table| &table.groups);
+            applied.extend(groups.filter_map(|(group, progress)| Some((*group, progress.applied?.index))));
+        }
+        let entries = index.groups.iter().flat_map(|(group, log)| {
+            let applied = log
+                .applied
+                .index
+                .max(applied.get(group).copied().unwrap_or_default());
+            (applied.0 + 1..=log.last().0).filter_map(|at| log.placed(Index(at)))
+        });
+        let logged: u64 = entries.map(|placed| placed.length() as u64).sum();
+        self.space.unapplied.store(queued + logged, Ordering::Relaxed);
     }
 
-    /// Whether staged rows and deletions fit, beside the checkpoint of what is in memory.
-    pub(crate) fn may_tidy(&self) -> bool {
-        self.fits_or_waits(self.with_chores(self.work()))
-    }
-
-    fn with_chores(&self, work: Work) -> Work {
-        let rows = STAGED_BYTES_MAX as u64 / self.space.get(|watch| &watch.entry_bytes);
-        Work {
-            entries: work.entries + rows + self.options.slice_rows as u64,
-            bytes: work.bytes + STAGED_BYTES_MAX as u64,
-            ..work
+    /// Returns the size of the memtables at which a checkpoint starts. It shrinks as the disk fills, because the estimate
+    /// for memtables is larger than what their flush takes.
+    pub(crate) fn memtable_limit(&self) -> u64 {
+        let configured = self.options.memtable_bytes;
+        match self.is_space_ample() {
+            true => {
+                (self.available().saturating_sub(configured) / 8).clamp(configured / SHORT_SHARE, configured)
+            }
+            false => configured / SHORT_SHARE,
         }
     }
 
-    fn fits_or_waits(&self, work: Work) -> bool {
-        let fits = self.fits(work);
+    /// Returns `true` if flushing memtables of this `size` fits. If it does not, snapshots that are being sent are aborted,
+    /// because they may pin extents that merges have replaced.
+    pub(crate) fn may_flush(&self, size: Size) -> bool {
+        let fits = self.read_free_space() >= self.flush_bound(size) + self.commit_reserve();
         if !fits {
+            self.abort_snapshots(Duration::ZERO);
             self.space.is_blocked.store(true, Ordering::Relaxed);
         }
         fits
     }
 
-    /// Whether a checkpoint of everything in memory fits that moves nothing out of the log.
-    pub(crate) fn may_close(&self) -> bool {
-        self.look_at_space();
-        self.fits(Work {
-            log_bytes: 0,
-            ..self.work()
-        })
+    /// Returns `true` if one step of a merge fits beside the next flush.
+    pub(crate) fn may_merge(&self) -> bool {
+        let geometry = self.geometry();
+        let step = (geometry.step_bytes() + geometry.batch_bytes()).min(2 * self.space.used());
+        self.available() >= self.flush_need() + self.commit_reserve() + step
     }
 
-    /// While space is short, whatever was deleted is written soon, and twice more so that its pages can be reused.
+    /// Returns how many bytes the next merge may write before it publishes. It leaves half of the spare room to clients.
+    pub(crate) fn merge_budget(&self) -> u64 {
+        let geometry = self.geometry();
+        let spare = self.available().saturating_sub(self.needed());
+        (spare / 2).clamp(geometry.step_bytes(), 2 * geometry.partition_bytes)
+    }
+
+    /// Returns `true` if enough pages are free to be worth a sweep.
+    pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
+        let (reusable, geometry) = (self.reusable(), self.geometry());
+        let is_wanted = self.space.wants_sweep.swap(false, Ordering::Relaxed) || is_idle;
+        if !self.space.can_punch.load(Ordering::Relaxed) || self.space.freed() == 0 {
+            false
+        } else if !self.is_space_ample() {
+            self.abort_overdue_snapshots();
+            true
+        } else if self.available() - self.needed().min(self.available()) < 4 * geometry.partition_bytes {
+            reusable >= geometry.step_bytes()
+        } else {
+            is_wanted && reusable >= (self.runs.shape().bytes / 16).max(geometry.batch_bytes())
+        }
+    }
+
+    /// Starts a checkpoint before its time, so that deletes free space. Called once a second while no checkpoint runs.
     pub(crate) fn hurry_checkpoint(&self) {
-        if self.is_space_ample() {
-            return;
-        }
-        let is_news = self.active_bytes() > 0;
-        let mut counted = lock(&self.space.counted);
-        counted.settled = if is_news { 0 } else { counted.settled + 1 };
-        let is_due = counted.settled <= 2;
-        drop(counted);
+        let (size, mut hurry) = (self.active_size(), lock(&self.space.hurry));
+        hurry.deletes_since = (size.tombstones > 0).then(|| hurry.deletes_since.unwrap_or_else(Instant::now));
+        let is_due = if self.is_space_ample() {
+            hurry
+                .deletes_since
+                .is_some_and(|since| since.elapsed() >= DELETES_FLUSH_AFTER)
+        } else {
+            // Two more checkpoints release the log, and remove truncated entries from the cold table.
+            hurry.settled = if size.bytes > 0 { 0 } else { hurry.settled + 1 };
+            hurry.settled <= 2
+        };
         if is_due {
+            hurry.deletes_since = None;
+            drop(hurry);
             self.want_cut();
-        }
-    }
-
-    fn fits(&self, work: Work) -> bool {
-        let fits = || self.space.get(|watch| &watch.available) >= self.need(work);
-        if !self.space.is_known() || fits() {
-            return true;
-        }
-        self.abort_snapshots(Duration::ZERO);
-        self.look_at_space();
-        fits()
-    }
-
-    /// What is in memory now.
-    fn work(&self) -> Work {
-        let Size { entries, bytes } = self.memtable_size();
-        let since_cut = self.log_bytes_since_cut.load(Ordering::Relaxed);
-        Work {
-            entries,
-            bytes,
-            log_bytes: lock(&self.ring).ring.used().saturating_sub(since_cut),
-        }
-    }
-
-    /// Need of the checkpoint that must fit after the next one. It is for deletes, whatever was written before them: small
-    /// entries, many of which change as many pages.
-    fn second(&self) -> u64 {
-        let bytes = self.options.memtable_bytes / SHORT_SHARE;
-        self.need(Work {
-            entries: bytes / DELETED_ENTRY_BYTES,
-            bytes,
-            log_bytes: 2 * bytes, // deletes take less in the log than in memory
-        })
-    }
-
-    /// Bytes that a checkpoint may write to places that hold nothing, at most.
-    fn need(&self, work: Work) -> u64 {
-        let written = self.space.get(|watch| &watch.written);
-        let changed = work.entries * PAGE_BYTES * PAGES_PER_ENTRY_PERCENT / 100;
-        let added = 2 * (work.bytes + work.log_bytes);
-        let allocator = written / PAGE_BYTES / 2;
-        changed.min(written) + added + allocator + NEED_BYTES_FIXED
-    }
-
-    /// Counts what redb can reuse. Reads the whole state file, so it is repeated only when something changed and the
-    /// last count is long ago, compared with what it took.
-    fn count_pages(&self, written: u64) {
-        let checkpoints = self.counters.checkpoints.load(Ordering::Relaxed);
-        let mut counted = lock(&self.space.counted);
-        let is_tired = |(at, took): (Instant, Duration)| at.elapsed() < took * SPACE_COUNT_PATIENCE;
-        if counted.at.is_some() && (counted.checkpoints == checkpoints || counted.at.is_some_and(is_tired)) {
-            return;
-        }
-        let started = Instant::now();
-        let held = match self.held_bytes() {
-            Ok(held) => held,
-            Err(_) if self.state.is_cut_off() => return,
-            Err(broken) => self.broken("count free pages", broken),
-        };
-        let reusable = written.saturating_sub(held);
-        self.space.reusable.store(reusable, Ordering::Relaxed);
-        counted.at = Some((started, started.elapsed()));
-        counted.checkpoints = checkpoints;
-    }
-
-    fn held_bytes(&self) -> Result<u64, Broken> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(database) = database.as_ref() else {
-            return Ok(u64::MAX);
-        };
-        let transaction = database.begin_write()?;
-        let stats = transaction.stats()?;
-        transaction.abort()?;
-        Ok(stats.allocated_pages() * stats.page_size() as u64)
-    }
-
-    fn tell_space(&self) {
-        let now = self.disk_space();
-        let before = std::mem::replace(&mut *lock(&self.space.told), now);
-        if let Some(tap) = self.options.on_space.as_ref().filter(|_| before != now) {
-            tap(now);
         }
     }
 }

@@ -1,20 +1,23 @@
-//! The applied state of one worker's groups: memtables over redb. One per worker, used by its state machine.
+//! The applied state of one worker's groups: memtables over the stored runs. One per worker, used by its state machine.
+//!
+//! Each read has a form that waits for the disk, and a `try_` form that queues a load instead (`loads.rs`).
 
 use crate::engine::{Engine, lock};
-use crate::fetcher::Ahead;
-use crate::gaps::Removed;
-use crate::memory::{Key, Memory, Remembered};
-use crate::order::Order;
-use crate::slot::{SLOT_BYTES, Slot};
-use crate::span::{Piece, Span};
-use crate::tables::{Base, Broken, Head};
+use crate::limits::READS_AHEAD_MAX;
+use crate::loads::Load;
+use crate::memory::{Memory, Remembered};
+use crate::runs::{Access, Depth, Direction, KeyRange, ReadError};
+use crate::scan::Scan;
+use crate::slot::Slot;
+use crate::span::Span;
+use crate::tables::Head;
 use bytes::Bytes;
-use multiraft::{CutId, EntryId, GroupId, ReplicaId};
-use std::collections::btree_map;
+use multiraft::{CutId, EntryId, GroupId, LoadId, ReplicaId};
 use std::fmt;
-use std::iter::Peekable;
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 use std::sync::{Arc, MutexGuard};
+
+const WAITS: &str = "a read that may wait never misses";
 
 /// Takes a key and its value; says whether the scan goes on.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
@@ -62,41 +65,75 @@ impl WorkerState {
         WorkerState { engine, worker }
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get(&self, group: GroupId, key: &[u8]) -> Option<Bytes> {
-        let memory = self.engine.memory(self.worker);
-        let slot = memory.places.get(&group)?.slot_of(key)?;
-        let found = memory.find(slot, key);
-        self.resolve(memory, (slot, key), found)
+        let found = self.read(group, key, Depth::Whole, Access::Blocking);
+        found.expect(WAITS).map(|value| value.bytes)
     }
 
-    /// What the memtables do not know, redb does; they are let go of meanwhile.
+    /// Returns the beginning and the length of a key's value. The rest of a large value is not read.
+    pub fn head(&self, group: GroupId, key: &[u8]) -> Option<Head> {
+        self.read(group, key, Depth::Head, Access::Blocking).expect(WAITS)
+    }
+
+    /// Returns the value of a key without waiting for the disk.
+    ///
+    /// # Errors
+    /// The value is not cached. A load was queued, and the read should be repeated once [`loaded`](Self::loaded) has reached
+    /// it. The cache may have evicted the value again by then, so a caller should fall back to [`get`](Self::get) in the end.
+    pub fn try_get(&self, group: GroupId, key: &[u8]) -> Result<Option<Bytes>, LoadId> {
+        Ok(self
+            .read(group, key, Depth::Whole, Access::CacheOnly)?
+            .map(|value| value.bytes))
+    }
+
+    /// Returns the beginning and the length of a key's value without waiting for the disk.
+    ///
+    /// # Errors
+    /// The row is not cached. See [`try_get`](Self::try_get).
+    pub fn try_head(&self, group: GroupId, key: &[u8]) -> Result<Option<Head>, LoadId> {
+        self.read(group, key, Depth::Head, Access::CacheOnly)
+    }
+
+    /// Returns the newest load that has ended together with all older ones. If this worker has later loads, the store wakes
+    /// it once when the value advances, with a `Completion::Checkpointed` without rows.
+    pub fn loaded(&self) -> LoadId {
+        self.engine.loaded(self.worker)
+    }
+
+    /// Returns `false` while no rows are stored on disk, so that no read can miss.
+    pub fn may_miss(&self) -> bool {
+        let shape = self.engine.runs.shape();
+        shape.parts > 0 || shape.has_legacy
+    }
+
+    fn read(&self, group: GroupId, key: &[u8], depth: Depth, access: Access) -> Result<Option<Head>, LoadId> {
+        let memory = self.engine.memory(self.worker);
+        let Some(slot) = memory.places.get(&group).and_then(|places| places.slot_of(key)) else {
+            return Ok(None);
+        };
+        let found = memory.find(slot, key);
+        self.resolve(memory, (slot, key), found, (depth, access))
+    }
+
+    /// Reads a key from the runs if the memtables do not know it. The memtables are unlocked meanwhile.
     fn resolve(
         &self,
         memory: MutexGuard<'_, Memory>,
         (slot, key): (Slot, &[u8]),
         found: Remembered,
-    ) -> Option<Bytes> {
+        (depth, access): (Depth, Access),
+    ) -> Result<Option<Head>, LoadId> {
         if let Remembered::Written(value) = found {
-            return value;
+            return Ok(value.map(Head::from));
         }
-        let base = open_base(&memory);
+        let (version, key) = (Arc::clone(memory.version()), slot.key(key));
         drop(memory);
-        base.get(&slot.key(key))
-            .unwrap_or_else(|broken| self.engine.broken("read the state", broken))
-    }
-
-    /// The beginning of a key's value: of a large one, the state file of the file is asked for that much only.
-    pub fn head(&self, group: GroupId, key: &[u8]) -> Option<Head> {
-        let memory = self.engine.memory(self.worker);
-        let slot = memory.places.get(&group)?.slot_of(key)?;
-        if let Remembered::Written(value) = memory.find(slot, key) {
-            return value.map(Head::from);
-        }
-        let base = open_base(&memory);
-        drop(memory);
-        base.head(&slot.key(key))
-            .unwrap_or_else(|broken| self.engine.broken("read the state", broken))
+        let found = self.engine.runs.get(&version, &key, depth, access);
+        found.map_err(|error| match error {
+            ReadError::Miss => self.engine.request_load(self.worker, Load::Key { key, depth }),
+            ReadError::Broken(broken) => self.engine.broken("read the state", broken),
+        })
     }
 
     /// Sets a key. `value` is kept as it is until a checkpoint: a slice of a larger buffer pins that buffer.
@@ -107,6 +144,16 @@ impl WorkerState {
 
     /// Sets a key as `put` does, and returns what `get` would have said before: one search for both.
     pub fn replace(&mut self, group: GroupId, key: &[u8], value: Bytes) -> Option<Bytes> {
+        self.exchange(group, key, value, Depth::Whole)
+            .map(|old| old.bytes)
+    }
+
+    /// Sets a key as `put` does, and returns what `head` would have returned before.
+    pub fn replace_head(&mut self, group: GroupId, key: &[u8], value: Bytes) -> Option<Head> {
+        self.exchange(group, key, value, Depth::Head)
+    }
+
+    fn exchange(&mut self, group: GroupId, key: &[u8], value: Bytes, depth: Depth) -> Option<Head> {
         let mut memory = self.engine.memory(self.worker);
         let written = memory.write(group, key, Some(value));
         self.engine.memtable_grew(written.grown);
@@ -114,7 +161,8 @@ impl WorkerState {
             Remembered::Unknown => memory.find_frozen(written.slot, key),
             known => known,
         };
-        self.resolve(memory, (written.slot, key), before)
+        self.resolve(memory, (written.slot, key), before, (depth, Access::Blocking))
+            .expect(WAITS)
     }
 
     /// Removes a key, present or not.
@@ -126,46 +174,119 @@ impl WorkerState {
     /// Visits keys in `[start, end)` (`None`: to the end) in byte order until the visitor breaks.
     /// The visitor must not call back into this state.
     pub fn scan(&self, group: GroupId, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) {
-        self.walk(group, (start, end), Base::value, &mut |key, value: &Bytes| {
-            visit(key, value)
-        });
+        let how = (Direction::Forward, Depth::Whole, Access::Blocking);
+        self.walk(group, (start, end), how, &mut |key, value| {
+            visit(key, &value.bytes)
+        })
+        .expect(WAITS);
     }
 
-    /// The same with the beginnings of values: of large ones, the state file of the file is asked for that much only.
+    /// Visits keys as [`scan`](Self::scan) does, but from the last one to the first.
+    pub fn scan_back(&self, group: GroupId, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) {
+        let how = (Direction::Backward, Depth::Whole, Access::Blocking);
+        self.walk(group, (start, end), how, &mut |key, value| {
+            visit(key, &value.bytes)
+        })
+        .expect(WAITS);
+    }
+
+    /// Visits keys as [`scan`](Self::scan) does, with the beginnings of their values. The rest of a large value is not read.
     pub fn scan_heads(&self, group: GroupId, start: &[u8], end: Option<&[u8]>, visit: &mut VisitHeads<'_>) {
-        self.walk(group, (start, end), Base::head_of, visit);
+        let how = (Direction::Forward, Depth::Head, Access::Blocking);
+        self.walk(group, (start, end), how, visit).expect(WAITS);
     }
 
-    fn walk<T: From<Bytes>>(
+    /// Visits keys as [`scan`](Self::scan) does, without waiting for the disk. Rows of format 2 that are not converted yet
+    /// are the exception.
+    ///
+    /// # Errors
+    /// The next row is not cached, and the visitor may have seen some keys already. See [`try_get`](Self::try_get). The load
+    /// reads eight times as much as the scan had passed, so a long scan needs only a few attempts.
+    pub fn try_scan(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), LoadId> {
+        let how = (Direction::Forward, Depth::Whole, Access::CacheOnly);
+        self.walk(group, (start, end), how, &mut |key, value| {
+            visit(key, &value.bytes)
+        })
+    }
+
+    /// Visits keys as [`scan_back`](Self::scan_back) does, without waiting for the disk.
+    ///
+    /// # Errors
+    /// See [`try_scan`](Self::try_scan).
+    pub fn try_scan_back(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), LoadId> {
+        let how = (Direction::Backward, Depth::Whole, Access::CacheOnly);
+        self.walk(group, (start, end), how, &mut |key, value| {
+            visit(key, &value.bytes)
+        })
+    }
+
+    /// Visits keys as [`scan_heads`](Self::scan_heads) does, without waiting for the disk.
+    ///
+    /// # Errors
+    /// See [`try_scan`](Self::try_scan).
+    pub fn try_scan_heads(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut VisitHeads<'_>,
+    ) -> Result<(), LoadId> {
+        self.walk(
+            group,
+            (start, end),
+            (Direction::Forward, Depth::Head, Access::CacheOnly),
+            visit,
+        )
+    }
+
+    fn walk(
         &self,
         group: GroupId,
         (start, end): KeySpan<'_>,
-        read: impl Fn(&Base, &[u8], &[u8]) -> Result<T, Broken>,
-        visit: &mut dyn FnMut(&[u8], &T) -> ControlFlow<()>,
-    ) {
+        (direction, depth, access): (Direction, Depth, Access),
+        visit: &mut VisitHeads<'_>,
+    ) -> Result<(), LoadId> {
         let end = end.map(Bytes::copy_from_slice);
         let Some(span) = Span::between(Bytes::copy_from_slice(start), end) else {
-            return;
+            return Ok(());
         };
         let mut memory = self.engine.memory(self.worker);
-        let Some(places) = memory.places.get(&group).cloned() else {
-            return;
+        let mut pieces = memory
+            .places
+            .get(&group)
+            .map(|places| places.within(&span))
+            .unwrap_or_default()
+            .into_iter();
+        let mut scan = Scan {
+            engine: &self.engine,
+            direction,
+            depth,
+            access,
+            visit,
+            passed_bytes: 0,
         };
-        let base = open_base(&memory);
-        for piece in places.within(&span) {
-            let mut removed = Removed::default();
-            let flow = memory.gaps.between(&piece).try_for_each(|(part, gap)| {
-                removed.step_over(gap);
-                match Merge::new(&memory, &part, &mut removed).run(&base, &part, &read, visit) {
-                    Ok(flow) => flow,
-                    Err(broken) => self.engine.broken("scan the state", broken),
-                }
-            });
-            memory.gaps.learn(&piece, removed, flow);
-            if flow.is_break() {
-                return;
+        while let Some(piece) = direction.next(&mut pieces) {
+            let flow = scan.piece(&mut memory, &piece);
+            if flow
+                .map_err(|load| self.engine.request_load(self.worker, load))?
+                .is_break()
+            {
+                break;
             }
         }
+        Ok(())
     }
 
     /// Removed keys that scans walked over until now: what a scan of few keys costs.
@@ -174,16 +295,25 @@ impl WorkerState {
         self.engine.memory(self.worker).gaps.walked_over
     }
 
-    /// Keys from `start` on will be scanned soon: what redb must read from the disk for about so many bytes of them, it reads on
-    /// another thread, before.
+    /// Keys from `start` on will be scanned soon. About `bytes` of them are loaded into the cache on another thread.
     pub fn read_ahead(&self, group: GroupId, start: &[u8], bytes: usize) {
         let Some(span) = Span::between(Bytes::copy_from_slice(start), None) else {
             return;
         };
         let places = self.engine.memory(self.worker).places.get(&group).cloned();
         let pieces = places.map(|places| places.within(&span)).unwrap_or_default();
-        if let Some(piece) = pieces.into_iter().next() {
-            self.engine.read_ahead(Ahead { piece, bytes });
+        let has_room = lock(&self.engine.loads).waiting() < READS_AHEAD_MAX;
+        if let Some(piece) = pieces.first().filter(|_| has_room) {
+            let (range, direction, depth) = (KeyRange::of(piece), Direction::Forward, Depth::Whole);
+            self.engine.request_load(
+                self.worker,
+                Load::Scan {
+                    range,
+                    direction,
+                    depth,
+                    bytes: bytes as u64,
+                },
+            );
         }
     }
 
@@ -288,116 +418,5 @@ impl WorkerState {
 impl fmt::Debug for WorkerState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "WorkerState({})", self.worker)
-    }
-}
-
-fn open_base(memory: &Memory) -> Arc<Base> {
-    Arc::clone(
-        memory
-            .base
-            .as_ref()
-            .expect("the workers stop before the store is closed"),
-    )
-}
-
-type Writes<'a> = Peekable<btree_map::Range<'a, Key, Option<Bytes>>>;
-
-/// The memtables' part of a scan: newer tables first.
-struct Merge<'a> {
-    tables: Vec<Writes<'a>>,
-    removed: &'a mut Removed,
-}
-
-impl<'a> Merge<'a> {
-    fn new(memory: &'a Memory, piece: &'a Piece, removed: &'a mut Removed) -> Merge<'a> {
-        let bounds = (
-            Bound::Included(&piece.span.start[..]),
-            piece
-                .span
-                .end
-                .as_deref()
-                .map_or(Bound::Unbounded, Bound::Excluded),
-        );
-        let frozen = memory.frozen.as_ref().map(|frozen| &frozen.table);
-        let tables = std::iter::once(&memory.active)
-            .chain(frozen)
-            .filter_map(|table| table.slots.get(&piece.slot))
-            .map(|pairs| pairs.range::<[u8], _>(bounds).peekable())
-            .collect();
-        Merge { tables, removed }
-    }
-
-    /// Walks redb's rows and the memtables' writes together. Says whether the visitor goes on.
-    fn run<T: From<Bytes>>(
-        &mut self,
-        base: &Base,
-        piece: &Piece,
-        read: impl Fn(&Base, &[u8], &[u8]) -> Result<T, Broken>,
-        visit: &mut dyn FnMut(&[u8], &T) -> ControlFlow<()>,
-    ) -> Result<ControlFlow<()>, Broken> {
-        let lower = piece.span.lower(piece.slot);
-        let upper = piece.span.upper(piece.slot);
-        let mut order = Order::within(&lower, Some(&upper));
-        for row in base.data.range(lower.as_slice()..upper.as_slice())? {
-            let (stored_key, row) = row?;
-            let stored_key = stored_key.value();
-            order.pass(stored_key)?;
-            let key = &stored_key[SLOT_BYTES..];
-            if self.visit_before(key, visit).is_break() {
-                return Ok(ControlFlow::Break(()));
-            }
-            let flow = match self.take(key) {
-                Some(None) => ControlFlow::Continue(()),
-                Some(Some(value)) => visit(key, &value.into()),
-                None => visit(key, &read(base, stored_key, row.value())?),
-            };
-            if flow.is_break() {
-                return Ok(flow);
-            }
-        }
-        while let Some(key) = self.smallest() {
-            if let Some(Some(value)) = self.take(key)
-                && visit(key, &value.into()).is_break()
-            {
-                return Ok(ControlFlow::Break(()));
-            }
-        }
-        Ok(ControlFlow::Continue(()))
-    }
-
-    /// Visits what was written in front of `key`.
-    fn visit_before<T: From<Bytes>>(
-        &mut self,
-        key: &[u8],
-        visit: &mut dyn FnMut(&[u8], &T) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        while let Some(smallest) = self.smallest().filter(|smallest| *smallest < key) {
-            if let Some(Some(value)) = self.take(smallest) {
-                visit(smallest, &value.into())?;
-            }
-        }
-        ControlFlow::Continue(())
-    }
-
-    fn smallest(&mut self) -> Option<&'a [u8]> {
-        self.tables
-            .iter_mut()
-            .filter_map(|table| table.peek().map(|(key, _)| key.as_slice()))
-            .min()
-    }
-
-    /// Passes `key`, which none of the tables is beyond; returns the newest write of it.
-    fn take(&mut self, key: &[u8]) -> Option<Option<Bytes>> {
-        let mut newest = None;
-        for table in &mut self.tables {
-            if let Some((_, value)) = table.next_if(|(next, _)| next.as_slice() == key) {
-                newest.get_or_insert_with(|| value.clone());
-            }
-        }
-        match newest {
-            Some(None) => self.removed.pass(key),
-            _ => self.removed.end(key),
-        }
-        newest
     }
 }

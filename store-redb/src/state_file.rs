@@ -4,10 +4,11 @@ use crate::disk::{Disk, DiskSpace};
 use crate::engine::lock;
 use crate::guard::Guarded;
 use crate::limits::WINDOW_BYTES;
-use crate::pages;
+use crate::pages::{self, PageSet};
 use redb::StorageBackend;
 use std::cell::Cell;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -21,6 +22,8 @@ pub(crate) struct StateFile {
     /// Bytes that redb wrote.
     written: AtomicU64,
     is_cut_off: AtomicBool,
+    /// The pages that were written since the running sweep began. Locked while a hole is punched.
+    recorded: Mutex<Option<PageSet>>,
 }
 
 thread_local! {
@@ -45,6 +48,7 @@ impl StateFile {
             head: Mutex::default(),
             written: AtomicU64::new(0),
             is_cut_off: AtomicBool::new(false),
+            recorded: Mutex::default(),
         })
     }
 
@@ -86,6 +90,28 @@ impl StateFile {
         lock(&self.head).clone()
     }
 
+    /// Reads a piece as redb would.
+    pub(crate) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read_at(offset, out)
+    }
+
+    pub(crate) fn start_recording(&self) {
+        *lock(&self.recorded) = Some(PageSet::default());
+    }
+
+    pub(crate) fn stop_recording(&self) {
+        *lock(&self.recorded) = None;
+    }
+
+    /// Punches the pages of `range` that were not written since [`StateFile::start_recording`].
+    pub(crate) fn punch_unwritten(&self, range: Range<u64>) -> io::Result<()> {
+        self.check()?;
+        let recorded = lock(&self.recorded);
+        let range = range.start..range.end.min(self.bytes());
+        let gaps = recorded.as_ref().expect("a sweep is running").gaps(&range);
+        gaps.into_iter().try_for_each(|gap| self.disk.punch(gap))
+    }
+
     /// Reads a piece as the medium has it.
     pub(crate) fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_stored(offset, out)
@@ -94,6 +120,10 @@ impl StateFile {
     /// Writes pages of redb, and has the disk write out a window of them at a time: one sync of a whole checkpoint would fill
     /// the device's queue, and the log's next write would stand in it for up to a second.
     fn write_pages(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        // A page is recorded before it is written, so a hole is either punched earlier or not at all.
+        if let Some(recorded) = &mut *lock(&self.recorded) {
+            recorded.insert(&(offset..offset + pages.len() as u64));
+        }
         self.disk.write_at(offset, pages)?;
         if !COMMITS.get() {
             return Ok(()); // a reader does not wait for the medium
@@ -172,7 +202,6 @@ mod tests {
     use crate::SimDisk;
     use crate::guard::Guard;
     use crate::limits::BLOCK_BYTES;
-    use std::ops::Range;
 
     type Deed = Box<dyn FnOnce() + Send>;
 

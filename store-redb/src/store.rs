@@ -16,6 +16,7 @@ use crate::record::RECORD_OVERHEAD_MAX;
 use crate::recover::{Recovered, open_error};
 use crate::snapshot::{NoSnapshot, Snapshot};
 use crate::state::WorkerState;
+use crate::statistics::RunStats;
 use crate::storage::WorkerStorage;
 use crate::stream::Door;
 use multiraft::{CompletionSink, GroupId, RestoredGroup, SnapshotStaging, Space};
@@ -89,9 +90,9 @@ pub struct Stats {
     pub space: Space,
     /// Bytes free on the disk; `u64::MAX`: not known.
     pub free_bytes: u64,
-    /// Bytes in free pages of the state file; counted only when `free_bytes` does not suffice.
+    /// An estimate of the bytes in free pages of the state file that are not yet returned to the file system.
     pub reusable_bytes: u64,
-    /// Bytes of both that must be there for the state to grow.
+    /// Bytes that must be free on the disk for the state to grow.
     pub needed_bytes: u64,
     /// Passes of the scrubber over both files.
     pub scrub_passes: u64,
@@ -186,7 +187,10 @@ impl Store {
             self.spawn("fetch", Engine::fetch_until_stopped),
             self.spawn("fill", Engine::fill_until_stopped),
             self.spawn("scrub", Engine::scrub_until_stopped),
-            self.spawn("checkpoint", Engine::checkpoint_until_stopped), // the last to be waited for
+            self.spawn("read", Engine::load_until_stopped),
+            // These two write to redb, and are the last to be waited for.
+            self.spawn("merge", Engine::tidy_until_stopped),
+            self.spawn("checkpoint", Engine::checkpoint_until_stopped),
         ];
         lock(&self.threads).extend(threads);
         *lock(&self.guard) = Some(self.spawn("guard", Engine::guard_until_closed));
@@ -218,9 +222,25 @@ impl Store {
         self.engine.fetch_once()
     }
 
-    /// Writes staged rows and deletes a slice of what no group maps any more. False: there is nothing to do.
+    /// Takes one step of the merge thread: writes staged rows, removes rows that no group maps, merges runs, converts an older
+    /// format, or returns disk space. Returns `false` if there is nothing to do.
     pub fn tidy_once(&self) -> bool {
-        self.engine.tidy_once()
+        self.engine.tidy_once(true)
+    }
+
+    /// Runs the oldest load that a `try_` read of [`WorkerState`] has queued. Returns `false` if there is none.
+    pub fn load_once(&self) -> bool {
+        self.engine.load_once()
+    }
+
+    /// Returns the number of loads that have not begun.
+    pub fn loads_waiting(&self) -> usize {
+        lock(&self.engine.loads).waiting()
+    }
+
+    /// Returns figures about the sorted runs.
+    pub fn run_stats(&self) -> RunStats {
+        self.engine.run_stats()
     }
 
     /// Begins to stage a snapshot that arrives. `None`: too many are being staged already, or disk space is short.
@@ -333,7 +353,7 @@ impl Store {
             redb_bytes: self.engine.state.bytes(),
             space: self.engine.disk_space(),
             free_bytes: self.engine.space.free(),
-            reusable_bytes: self.engine.space.reusable(),
+            reusable_bytes: self.engine.reusable(),
             needed_bytes: self.engine.needed(),
             scrub_passes: read(&counters.scrub_passes),
             scrub_bytes: read(&counters.scrub_bytes),
@@ -354,18 +374,18 @@ impl Store {
     fn stop_threads(&self) {
         self.engine.stop();
         let mut threads = std::mem::take(&mut *lock(&self.threads));
-        let Some(checkpointer) = threads.pop() else { return };
+        let writers = threads.split_off(threads.len().saturating_sub(2));
         let until = Instant::now() + GRACE;
         threads.into_iter().for_each(|thread| drop(thread.join()));
         // The other threads would take a cut for a disk that fails.
-        while self.engine.is_hurried.load(Ordering::Relaxed) && !checkpointer.is_finished() {
+        while self.engine.is_hurried.load(Ordering::Relaxed) && !writers.iter().all(JoinHandle::is_finished) {
             if Instant::now() >= until {
                 self.engine.state.cut_off();
                 break;
             }
             std::thread::sleep(GRACE_LOOK); // pace: a thread cannot be joined with a deadline
         }
-        let _ = checkpointer.join();
+        writers.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
 
@@ -392,8 +412,10 @@ impl Engine {
     /// redb closes its file, then the log says so.
     pub(crate) fn close_files(&self) {
         for worker in 0..self.options.workers {
-            self.memory(worker).base = None;
+            self.memory(worker).version = None;
         }
+        self.abort_snapshots(Duration::ZERO);
+        self.runs.set_view(None);
         let database = self
             .database
             .write()

@@ -7,7 +7,7 @@
 //!
 //! Nothing here is checked against damage: the store verifies rows as it reads them, the transport what it carries.
 
-use crate::engine::Engine;
+use crate::engine::{Engine, lock};
 use crate::install::{Rows, Staging};
 use crate::limits::{OFFERED_BYTES, STREAMED_ROW_BYTES_MAX};
 use crate::snapshot::Snapshot;
@@ -120,7 +120,10 @@ impl SnapshotStaging for Door {
     fn stage(&self) -> Result<Box<dyn SnapshotWriter>, String> {
         let engine = self.0.upgrade().ok_or("the store is closed")?;
         let staging = Staging::begin(Arc::clone(&engine));
-        let staging = staging.ok_or("too many snapshots are being staged, or disk space is short")?;
+        let staging = staging.ok_or_else(|| match lock(&engine.stagings).is_full() {
+            true => "too many snapshots are being staged",
+            false => "there is not enough disk space for a snapshot",
+        })?;
         Ok(Box::new(Writer {
             engine,
             staging,
@@ -153,7 +156,14 @@ impl Writer {
             rows = back;
             self.staging.wait_for_room();
         }
-        Ok(())
+        self.check_space()
+    }
+
+    fn check_space(&self) -> Result<(), String> {
+        match self.staging.has_overflowed() {
+            true => Err("there is not enough disk space for the snapshot".to_owned()),
+            false => Ok(()),
+        }
     }
 }
 
@@ -179,7 +189,7 @@ impl SnapshotWriter for Writer {
         }
         match self.staging.wait_until_durable() {
             true => Ok(Box::new(Complete(self.staging))),
-            false => Err("the store stops".to_owned()),
+            false => self.check_space().and(Err("the store stops".to_owned())),
         }
     }
 }

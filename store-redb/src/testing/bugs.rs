@@ -1,7 +1,6 @@
 //! Bugs seeded on purpose: adapters between the production code and the disk, and hands in its memory, that break one
 //! promise each. They prove that the checks can fail; production code knows nothing of them.
 
-use crate::checkpoint::write_data;
 use crate::disk::Disk;
 use crate::engine::lock;
 use crate::group_log::{GroupLog, LogIndex};
@@ -10,7 +9,6 @@ use crate::install::Staging;
 use crate::log_file::read_header;
 use crate::one_disk::{LOG_AT, LOG_RING_AT};
 use crate::record::{HEADER_BYTES, OpId, RecordHeader, seal_record_header};
-use crate::slots::Chores;
 use crate::span::Piece;
 use crate::store::Store;
 use multiraft::{GroupId, Index, LogBatch, ReplicaId};
@@ -242,11 +240,12 @@ impl Sabotage {
             return;
         }
         if self.bug == Some(Bug::HalvesCheckpoints) {
-            let database = engine.database.read().expect("nobody panics here");
-            let transaction = database.as_ref().expect("open").begin_write().expect("no fault");
-            write_data(&transaction, &frozen, &mut Chores::default(), &engine.state).expect("no fault");
             // The power may be cut: what follows will find that.
-            let _ = transaction.commit();
+            if let Ok(extents) = engine.flush(&frozen) {
+                let _ = engine
+                    .writer()
+                    .publish(|next| next.version.add(&engine.runs, &extents), |_| {});
+            }
         }
         drop(frozen);
         self.meddle(store, installed);
@@ -442,6 +441,10 @@ impl Disk for BrokenDisk {
 
     fn clear(&self, range: Range<u64>) -> io::Result<()> {
         self.disk.clear(range)
+    }
+
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        self.disk.punch(range)
     }
 
     fn sync(&self) -> io::Result<()> {

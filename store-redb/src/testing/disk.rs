@@ -345,6 +345,10 @@ impl Disk for SimDisk {
         self.change(Operation::Clear(range.clone()), Change::Clear(range))
     }
 
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        self.clear(range)
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.sync_range(0..u64::MAX)
     }

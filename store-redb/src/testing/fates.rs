@@ -8,14 +8,13 @@ use super::model::Batch;
 use super::random::Random;
 use super::world::{Doing, Phase, Running, WORKERS, World};
 use crate::engine::lock;
+use crate::runs::{Access, Cursor, Direction, KeyRange, Value};
 use crate::store::worker_of;
-use crate::tables::DATA;
 use crate::{Rows, Staging};
 use bytes::Bytes;
 use multiraft::{
     BatchId, EntryId, GroupId, HardState, Membership, RaftStorage, ReplicaId, StagingId, Term, Tombstone,
 };
-use redb::ReadableTableMetadata;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::ops::AddAssign;
@@ -407,7 +406,8 @@ impl World {
                 is_shared |= !slots.insert(slot);
             }
         }
-        (is_shared, !index.lifecycle.dead.is_empty())
+        drop(index);
+        (is_shared, self.store.engine.has_unmapped_rows())
     }
 
     /// Once checkpoints and deletions had their turn, redb holds what groups have, and nothing else.
@@ -421,13 +421,16 @@ impl World {
             .iter()
             .map(|group| self.expected(*group).expect("everything is acknowledged").len())
             .sum();
-        let transaction = self.store.engine.begin_read().expect("no fault");
-        let rows = transaction.open_table(DATA).and_then(|table| Ok(table.len()?));
-        assert_eq!(
-            rows.expect("no fault"),
-            expected as u64,
-            "[rows] in redb, but not of any group"
+        let runs = &self.store.engine.runs;
+        let version = Arc::clone(&runs.view().expect("the store is open").version);
+        let (mut cursor, mut rows) = (
+            Cursor::new(&version, KeyRange::all(), Direction::Forward, Access::Bulk),
+            0,
         );
+        while cursor.advance(runs).expect("no fault") {
+            rows += usize::from(cursor.value() != Value::Tombstone);
+        }
+        assert_eq!(rows, expected, "[rows] stored, but not of any group");
     }
 }
 

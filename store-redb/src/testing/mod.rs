@@ -4,15 +4,18 @@
 mod bugs;
 mod crash;
 mod disk;
+mod downgrade;
 mod fates;
 mod history;
 mod model;
 mod random;
 mod world;
 
+pub use crate::seeded::{RunBug, with_run_bug};
 pub use bugs::Bug;
 pub use crash::{Counts, Failure, Kind, prove, prove_many};
 pub use disk::{Fault, Losses, Moment, Operation, Remains, SimDisk};
+pub use downgrade::downgrade;
 pub use fates::Lived;
 pub use history::{
     Arrival, Contents, Effect, Found, Groups, Log, Newborn, Origin, Said, SplitOff, command, descriptor,

@@ -1,7 +1,6 @@
 //! Reads merge memtables and redb: compared with one ordered map under random writes, freezes and checkpoints.
 
 use super::world::{IDENTITY, Sink, birth, options};
-use crate::limits::CHUNK_ROW_BYTES;
 use crate::testing::SimDisk;
 use crate::{Head, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
@@ -191,7 +190,7 @@ proptest! {
                 prop_assert_eq!(heads.len(), map.len());
                 for ((key, value), (found, head)) in map.iter().zip(&heads) {
                     prop_assert!(key == found && begins(value, head));
-                    prop_assert!(!is_in_the_file || head.bytes.len() <= CHUNK_ROW_BYTES, "no more is read");
+                    prop_assert!(!is_in_the_file || head.bytes.len() <= 4040, "no more is read");
                 }
             }
             node.store.checkpoint_once();

@@ -101,7 +101,7 @@ fn no_page_in_use_is_left_out() {
         .iter()
         .map(|(start, end)| (end - start) / BLOCK_BYTES)
         .sum();
-    let stats = engine.begin_write().unwrap().stats().unwrap();
+    let stats = engine.writer().begin().unwrap().stats().unwrap();
     let held = stats.allocated_pages();
     // What a commit replaced is counted until the next one has used it again.
     assert!(

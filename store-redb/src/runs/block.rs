@@ -1,0 +1,304 @@
+//! Blocks: about 4 KiB of rows in key order. A block is the unit of checksums, compression and caching.
+//!
+//! ```text
+//! block = row* 0 crc32  |  lz4(row*) length(u32) 1 crc32    the checksum also covers the object's ID and the offset
+//! row   = shared unshared (length << 2 | kind) key-suffix bytes    three varints; kind 0 tombstone, 1 value, 2 large value
+//! large = ID(u64) bytes(u64) crc32 head
+//! ```
+
+use super::geometry::BLOCK_BYTES_MAX;
+use super::range::{KeyRange, shared_bytes};
+use crate::codec::{Malformed, Reader, pair_checksum, put_varint};
+use bytes::{Buf, Bytes};
+use std::ops::Range;
+
+const TOMBSTONE: u8 = 0;
+const INLINE: u8 = 1;
+const LARGE: u8 = 2;
+const LARGE_HEADER_BYTES: usize = 20;
+
+const PLAIN: u8 = 0;
+const LZ4: u8 = 1;
+/// lz4 cannot shrink its input by more than this factor.
+const LZ4_RATIO_MAX: usize = 256;
+/// After a block that did not shrink, this many blocks are stored without trying.
+const BLOCKS_SKIPPED: u32 = 7;
+
+/// The content of a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Value<'a> {
+    Tombstone,
+    Inline(&'a [u8]),
+    Large(Large<'a>),
+}
+
+/// A value that continues in an object of its own, so that merges do not copy it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Large<'a> {
+    pub(crate) id: u64,
+    /// The length of the object.
+    pub(crate) bytes: u64,
+    /// The checksum of the object.
+    pub(crate) checksum: u32,
+    /// The beginning of the value.
+    pub(crate) head: &'a [u8],
+}
+
+impl Value<'_> {
+    /// Returns the length of the whole value.
+    pub(crate) fn length(&self) -> u64 {
+        match self {
+            Value::Tombstone => 0,
+            Value::Inline(value) => value.len() as u64,
+            Value::Large(large) => large.bytes.saturating_add(large.head.len() as u64),
+        }
+    }
+}
+
+/// Returns a checksum that also detects bytes that were read from the wrong place.
+pub(super) fn checksum(id: u64, offset: usize, bytes: &[u8]) -> u32 {
+    pair_checksum(&(u128::from(id) << 64 | offset as u128).to_le_bytes(), bytes)
+}
+
+/// Appends the checksum of the bytes of `object` from `offset` on.
+pub(super) fn append_checksum(id: u64, offset: usize, object: &mut Vec<u8>) {
+    let checksum = checksum(id, offset, &object[offset..]);
+    object.extend_from_slice(&checksum.to_le_bytes());
+}
+
+/// Verifies and removes the checksum that [`append_checksum`] added.
+pub(super) fn verified(id: u64, offset: usize, stored: &[u8]) -> Result<&[u8], Malformed> {
+    match stored.split_last_chunk() {
+        Some((bytes, found)) if u32::from_le_bytes(*found) == checksum(id, offset, bytes) => Ok(bytes),
+        _ => Err(Malformed("the checksum of a block does not match")),
+    }
+}
+
+/// Encodes one block after another.
+#[derive(Debug, Default)]
+pub(super) struct BlockBuilder {
+    rows: Vec<u8>,
+    last_key: Vec<u8>,
+    /// The size of the rows with their whole keys.
+    decoded_bytes: usize,
+    compressed: Vec<u8>,
+    skips: u32,
+}
+
+impl BlockBuilder {
+    pub(super) fn decoded_bytes(&self) -> usize {
+        self.decoded_bytes
+    }
+
+    /// Returns the last key that was pushed, which may belong to an earlier block.
+    pub(super) fn last_key(&self) -> &[u8] {
+        &self.last_key
+    }
+
+    pub(super) fn push(&mut self, key: &[u8], value: Value<'_>) {
+        assert!(self.last_key.as_slice() < key, "rows are written in key order");
+        let shared = if self.rows.is_empty() {
+            0
+        } else {
+            shared_bytes(&self.last_key, key)
+        };
+        let (kind, header, bytes) = match value {
+            Value::Tombstone => (TOMBSTONE, 0, &[][..]),
+            Value::Inline(value) => (INLINE, 0, value),
+            Value::Large(large) => (LARGE, LARGE_HEADER_BYTES, large.head),
+        };
+        let before = self.rows.len();
+        put_varint(&mut self.rows, shared as u64);
+        put_varint(&mut self.rows, (key.len() - shared) as u64);
+        put_varint(
+            &mut self.rows,
+            ((header + bytes.len()) as u64) << 2 | u64::from(kind),
+        );
+        self.rows.extend_from_slice(&key[shared..]);
+        if let Value::Large(large) = value {
+            self.rows.extend_from_slice(&large.id.to_le_bytes());
+            self.rows.extend_from_slice(&large.bytes.to_le_bytes());
+            self.rows.extend_from_slice(&large.checksum.to_le_bytes());
+        }
+        self.rows.extend_from_slice(bytes);
+        self.decoded_bytes += shared + self.rows.len() - before;
+        self.last_key.clear();
+        self.last_key.extend_from_slice(key);
+    }
+
+    /// Appends the block to the `object` with this `id`, and begins the next one.
+    pub(super) fn finish(&mut self, id: u64, object: &mut Vec<u8>) {
+        let offset = object.len();
+        if let Some(length) = self.compress() {
+            object.extend_from_slice(&self.compressed[..length]);
+            let decoded = u32::try_from(self.rows.len()).expect("a row is shorter than 4 GiB");
+            object.extend_from_slice(&decoded.to_le_bytes());
+            object.push(LZ4);
+        } else {
+            object.extend_from_slice(&self.rows);
+            object.push(PLAIN);
+        }
+        append_checksum(id, offset, object);
+        self.rows.clear();
+        self.decoded_bytes = 0;
+    }
+
+    /// Returns the length of the compressed rows, if compression saves an eighth.
+    fn compress(&mut self) -> Option<usize> {
+        if self.skips > 0 {
+            self.skips -= 1;
+            return None;
+        }
+        let needed = lz4_flex::block::get_maximum_output_size(self.rows.len());
+        self.compressed.resize(needed.max(self.compressed.len()), 0);
+        let length = lz4_flex::block::compress_into(&self.rows, &mut self.compressed).ok();
+        let length = length.filter(|length| length + 4 <= self.rows.len() / 8 * 7);
+        self.skips = if length.is_some() { 0 } else { BLOCKS_SKIPPED };
+        length
+    }
+}
+
+/// A verified block, decoded so that its rows can be searched and read in both directions.
+#[derive(Debug, Default)]
+pub(super) struct Block {
+    bytes: Bytes,
+    /// All keys in full, one after another.
+    keys: Vec<u8>,
+    rows: Vec<Row>,
+}
+
+#[derive(Debug)]
+struct Row {
+    key: Range<u32>,
+    value: Range<u32>,
+    kind: u8,
+}
+
+fn slice<'a>(bytes: &'a [u8], range: &Range<u32>) -> &'a [u8] {
+    &bytes[range.start as usize..range.end as usize]
+}
+
+impl Block {
+    /// Verifies and decodes the block that was read at `offset` of the object `id`.
+    pub(super) fn decode(id: u64, offset: usize, stored: &[u8]) -> Result<Block, Malformed> {
+        let bytes = match verified(id, offset, stored)?.split_last() {
+            Some((&PLAIN, rows)) => rows.to_vec(),
+            Some((&LZ4, rest)) => decompress(rest).ok_or(Malformed("a block cannot be decompressed"))?,
+            _ => return Err(Malformed("a block has an unknown codec")),
+        };
+        // The builder closes a block once its whole keys fill it, so only the last key can exceed that size.
+        let keys_max = bytes.len() + 2 * BLOCK_BYTES_MAX;
+        if u32::try_from(keys_max).is_err() {
+            return Err(Malformed("a block is too long"));
+        }
+        let (mut keys, mut rows) = (Vec::with_capacity(256), Vec::with_capacity(8));
+        let (mut reader, mut previous) = (Reader::new(&bytes), 0);
+        while !reader.is_empty() {
+            let (shared, unshared, tag) = (reader.varint()?, reader.count()?, reader.varint()?);
+            let (start, kind) = (keys.len(), (tag & 3) as u8);
+            let length = usize::try_from(tag >> 2).unwrap_or(usize::MAX);
+            let is_valid = kind < LARGE || kind == LARGE && length >= LARGE_HEADER_BYTES;
+            if !is_valid
+                || shared > (start - previous) as u64
+                || start + shared as usize + unshared > keys_max
+            {
+                return Err(Malformed("a row of a block is malformed"));
+            }
+            keys.extend_from_within(previous..previous + shared as usize);
+            keys.extend_from_slice(reader.take(unshared)?);
+            let value_start = reader.offset();
+            reader.take(length)?;
+            let (key, value) = (
+                start as u32..keys.len() as u32,
+                value_start as u32..reader.offset() as u32,
+            );
+            rows.push(Row { key, value, kind });
+            previous = start;
+        }
+        Ok(Block {
+            bytes: bytes.into(),
+            keys,
+            rows,
+        })
+    }
+
+    /// Returns roughly how much memory the block takes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.keys.capacity() + self.rows.capacity() * size_of::<Row>()
+    }
+
+    pub(super) fn key(&self, row: usize) -> &[u8] {
+        slice(&self.keys, &self.rows[row].key)
+    }
+
+    pub(super) fn value(&self, row: usize) -> Value<'_> {
+        let row = &self.rows[row];
+        let mut bytes = slice(&self.bytes, &row.value);
+        match row.kind {
+            TOMBSTONE => Value::Tombstone,
+            INLINE => Value::Inline(bytes),
+            _ => Value::Large(Large {
+                id: bytes.get_u64_le(),
+                bytes: bytes.get_u64_le(),
+                checksum: bytes.get_u32_le(),
+                head: bytes,
+            }),
+        }
+    }
+
+    /// Returns the row with this key.
+    pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
+        self.rows
+            .binary_search_by(|row| slice(&self.keys, &row.key).cmp(key))
+            .ok()
+    }
+
+    /// Returns the rows whose keys lie in `range`.
+    pub(super) fn rows_in(&self, range: &KeyRange) -> Range<usize> {
+        let before = |key: &[u8]| self.rows.partition_point(|row| slice(&self.keys, &row.key) < key);
+        before(&range.start)..before(&range.end)
+    }
+}
+
+fn decompress(stored: &[u8]) -> Option<Vec<u8>> {
+    let (compressed, length) = stored.split_last_chunk()?;
+    let length = u32::from_le_bytes(*length) as usize;
+    if length / LZ4_RATIO_MAX > compressed.len() {
+        return None;
+    }
+    lz4_flex::block::decompress(compressed, length)
+        .ok()
+        .filter(|rows| rows.len() == length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_survive_with_and_without_compression_and_only_at_their_place() {
+        let (repeated, varied) = (vec![7; 3000], (0..=255).collect::<Vec<u8>>());
+        for (value, shrinks) in [(&repeated, true), (&varied, false)] {
+            let large = Large {
+                id: 9,
+                bytes: 1 << 20,
+                checksum: 5,
+                head: b"head",
+            };
+            let rows = [
+                (&b"a"[..], Value::Tombstone),
+                (b"ab", Value::Inline(value)),
+                (b"b", Value::Large(large)),
+            ];
+            let (mut builder, mut stored) = (BlockBuilder::default(), Vec::new());
+            rows.iter().for_each(|(key, value)| builder.push(key, *value));
+            builder.finish(3, &mut stored);
+            assert_eq!(stored.len() < value.len(), shrinks);
+            let block = Block::decode(3, 0, &stored).unwrap();
+            assert_eq!([0, 1, 2].map(|row| (block.key(row), block.value(row))), rows);
+            assert_eq!((block.find(b"ab"), block.find(b"aa")), (Some(1), None));
+            assert_eq!(block.rows_in(&KeyRange::new("aa", "b")), 1..2);
+            assert!(Block::decode(4, 0, &stored).is_err() && Block::decode(3, 1, &stored).is_err());
+        }
+    }
+}

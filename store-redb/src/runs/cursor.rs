@@ -1,0 +1,298 @@
+//! Walks over a range of stored keys in either direction, and yields the newest row of each key. Tombstones are yielded,
+//! too: scans learn gaps from them, and merges may have to keep them.
+
+use super::block::{Block, Value};
+use super::extent::Extent;
+use super::legacy::{Legacy, LegacyCursor};
+use super::lookup::Depth;
+use super::objects::{Access, ReadError, Runs};
+use super::range::KeyRange;
+use super::version::{Run, Version};
+use crate::tables::{Broken, Head};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A bulk reader reads this many bytes of an extent at a time.
+const READ_AHEAD_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Forward,
+    Backward,
+}
+
+impl Direction {
+    /// Takes the next item from the end at which a walk in this direction begins.
+    pub(crate) fn next<I: DoubleEndedIterator>(self, items: &mut I) -> Option<I::Item> {
+        match self {
+            Direction::Forward => items.next(),
+            Direction::Backward => items.next_back(),
+        }
+    }
+
+    /// Compares two keys by the order in which a walk in this direction meets them.
+    pub(crate) fn order(self, one: &[u8], two: &[u8]) -> std::cmp::Ordering {
+        match self {
+            Direction::Forward => one.cmp(two),
+            Direction::Backward => two.cmp(one),
+        }
+    }
+}
+
+/// The settings that all sources of a cursor share.
+struct Walk {
+    range: KeyRange,
+    direction: Direction,
+    access: Access,
+}
+
+/// A walk over one run. Each of the three ranges holds what is still to come at its level.
+#[derive(Default)]
+struct RunCursor {
+    run: Arc<Run>,
+    parts: Range<usize>,
+    part: usize,
+    /// The keys of the walk that lie in the current part.
+    keys: KeyRange,
+    blocks: Range<usize>,
+    block: Arc<Block>,
+    rows: Range<usize>,
+    row: usize,
+    /// The bytes of the extent that were read ahead, and their offset.
+    window: (usize, Vec<u8>),
+}
+
+impl RunCursor {
+    fn extent(&self) -> &Extent {
+        &self.run.parts[self.part].extent
+    }
+
+    fn step(&mut self, runs: &Runs, walk: &Walk) -> Result<bool, ReadError> {
+        loop {
+            if let Some(row) = walk.direction.next(&mut self.rows) {
+                self.row = row;
+                return Ok(true);
+            } else if let Some(number) = walk.direction.next(&mut self.blocks) {
+                self.block = match (walk.access, walk.direction) {
+                    (Access::Bulk, Direction::Forward) => self.read_ahead(runs, number)?,
+                    _ => runs.block(self.extent(), number, walk.access)?,
+                };
+                self.rows = self.block.rows_in(&self.keys);
+            } else if let Some(part) = walk.direction.next(&mut self.parts) {
+                self.part = part;
+                self.keys = self.run.parts[part]
+                    .keys
+                    .overlap(&walk.range)
+                    .expect("`parts_in` chose it");
+                self.blocks = runs.summary(self.extent(), walk.access)?.blocks_of(&self.keys);
+                self.window = (0, Vec::new());
+            } else {
+                return Ok(false);
+            }
+        }
+    }
+
+    fn read_ahead(&mut self, runs: &Runs, number: usize) -> Result<Arc<Block>, Broken> {
+        let extent = &self.run.parts[self.part].extent;
+        let summary = runs.summary(extent, Access::Bulk)?;
+        let (place, rest) = (
+            summary.place(&(number..number + 1)),
+            summary.place(&(number..self.blocks.end)),
+        );
+        if place.end > self.window.0 + self.window.1.len() {
+            let end = (place.start + READ_AHEAD_BYTES).clamp(place.end, rest.end);
+            self.window = (place.start, runs.read(&extent.object, place.start..end)?);
+        }
+        let stored = &self.window.1[place.start - self.window.0..][..place.len()];
+        Ok(Arc::new(Block::decode(extent.object.id, place.start, stored)?))
+    }
+}
+
+enum Source {
+    Run(Box<RunCursor>),
+    Legacy(Box<LegacyCursor>),
+}
+
+impl Source {
+    fn key(&self) -> &[u8] {
+        match self {
+            Source::Run(cursor) => cursor.block.key(cursor.row),
+            Source::Legacy(cursor) => &cursor.key,
+        }
+    }
+
+    fn value(&self) -> Value<'_> {
+        match self {
+            Source::Run(cursor) => cursor.block.value(cursor.row),
+            Source::Legacy(cursor) => Value::Inline(&cursor.value),
+        }
+    }
+}
+
+/// The merged walk. It begins before its first row, and cannot be used after an error.
+pub(crate) struct Cursor {
+    walk: Walk,
+    /// The version, and its partitions that are still to come.
+    partitions: Option<(Arc<Version>, Range<usize>)>,
+    /// Sources that have not moved to their first row yet. The number is the age: a newer source has a smaller one.
+    unstarted: Vec<(usize, Source)>,
+    /// Sorted so that the current row is that of the last one.
+    sources: Vec<(usize, Source)>,
+    /// The number of rows that were passed because they are hidden or are tombstones.
+    pub(crate) dead_rows: u64,
+    /// The size of all rows that were passed, without the objects of large values.
+    pub(crate) passed_bytes: u64,
+}
+
+impl Cursor {
+    pub(crate) fn new(
+        version: &Arc<Version>,
+        range: KeyRange,
+        direction: Direction,
+        access: Access,
+    ) -> Cursor {
+        Cursor {
+            partitions: Some((Arc::clone(version), version.partitions_in(&range))),
+            ..Cursor::empty(Walk {
+                range,
+                direction,
+                access,
+            })
+        }
+    }
+
+    /// Returns a bulk reader of some runs of one partition, and of the rows of format 2 if they are given.
+    pub(crate) fn over(
+        runs: &[Arc<Run>],
+        legacy: Option<&Arc<Legacy>>,
+        range: &KeyRange,
+    ) -> Result<Cursor, Broken> {
+        let (direction, access) = (Direction::Forward, Access::Bulk);
+        let mut cursor = Cursor::empty(Walk {
+            range: range.clone(),
+            direction,
+            access,
+        });
+        cursor.open(runs, legacy, range)?;
+        Ok(cursor)
+    }
+
+    fn empty(walk: Walk) -> Cursor {
+        Cursor {
+            walk,
+            partitions: None,
+            unstarted: Vec::new(),
+            sources: Vec::new(),
+            dead_rows: 0,
+            passed_bytes: 0,
+        }
+    }
+
+    fn open(
+        &mut self,
+        runs: &[Arc<Run>],
+        legacy: Option<&Arc<Legacy>>,
+        range: &KeyRange,
+    ) -> Result<(), Broken> {
+        for (age, run) in runs.iter().enumerate() {
+            let parts = run.parts_in(range);
+            if !parts.is_empty() {
+                let cursor = RunCursor {
+                    run: Arc::clone(run),
+                    parts,
+                    ..RunCursor::default()
+                };
+                self.unstarted.push((age, Source::Run(Box::new(cursor))));
+            }
+        }
+        if let Some(legacy) = legacy.filter(|legacy| legacy.start < range.end) {
+            let cursor = LegacyCursor::new(legacy, range)?;
+            self.unstarted
+                .push((runs.len(), Source::Legacy(Box::new(cursor))));
+        }
+        Ok(())
+    }
+
+    /// Moves to the next key. Returns `false` at the end.
+    pub(crate) fn advance(&mut self, runs: &Runs) -> Result<bool, ReadError> {
+        if let Some(current) = self.sources.pop() {
+            self.dead_rows += u64::from(current.1.value() == Value::Tombstone);
+            while let Some(hidden) = self.sources.pop_if(|(_, source)| source.key() == current.1.key()) {
+                self.dead_rows += 1;
+                self.step(runs, hidden)?;
+            }
+            self.step(runs, current)?;
+        }
+        loop {
+            while let Some(source) = self.unstarted.pop() {
+                self.step(runs, source)?;
+            }
+            if !self.sources.is_empty() {
+                return Ok(true);
+            }
+            let Some((version, positions)) = &mut self.partitions else {
+                return Ok(false);
+            };
+            let Some(position) = self.walk.direction.next(positions) else {
+                return Ok(false);
+            };
+            let version = Arc::clone(version);
+            let partition = &version.partitions[position];
+            let range = partition
+                .keys
+                .overlap(&self.walk.range)
+                .expect("`partitions_in` chose it");
+            self.open(&partition.runs, version.legacy.as_ref(), &range)?;
+        }
+    }
+
+    /// Moves a source to its next row, and sorts it in unless it has ended.
+    fn step(&mut self, runs: &Runs, (age, mut source): (usize, Source)) -> Result<(), ReadError> {
+        let direction = self.walk.direction;
+        let has_row = match &mut source {
+            Source::Run(cursor) => cursor.step(runs, &self.walk)?,
+            Source::Legacy(cursor) => cursor.step(direction)?,
+        };
+        if has_row {
+            let inline = match source.value() {
+                Value::Large(large) => large.head.len() as u64,
+                value => value.length(),
+            };
+            self.passed_bytes += source.key().len() as u64 + inline;
+            let is_later = |(other_age, other): &(usize, Source)| {
+                direction
+                    .order(other.key(), source.key())
+                    .then(other_age.cmp(&age))
+                    .is_gt()
+            };
+            self.sources
+                .insert(self.sources.partition_point(is_later), (age, source));
+        }
+        Ok(())
+    }
+
+    fn current(&self) -> &Source {
+        &self.sources.last().expect("the cursor is at a row").1
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        self.current().key()
+    }
+
+    pub(crate) fn value(&self) -> Value<'_> {
+        self.current().value()
+    }
+
+    /// Returns the extent of the current row, or `None` for a row of format 2.
+    pub(crate) fn extent(&self) -> Option<&Extent> {
+        match self.current() {
+            Source::Run(cursor) => Some(cursor.extent()),
+            Source::Legacy(_) => None,
+        }
+    }
+
+    /// Reads the value of the current row. Returns `None` for a tombstone.
+    pub(crate) fn read(&self, runs: &Runs, depth: Depth) -> Result<Option<Head>, ReadError> {
+        runs.resolve(self.extent(), self.value(), depth, self.walk.access)
+    }
+}

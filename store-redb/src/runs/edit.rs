@@ -1,0 +1,204 @@
+//! Derives the next version. No edit reads or writes a row, but narrowing a part needs the index of its extent.
+//!
+//! The order of two runs matters only for keys that both contain. Every edit keeps that order.
+
+use super::objects::{Access, Runs};
+use super::policy::Choice;
+use super::range::KeyRange;
+use super::version::{Part, Partition, Run, Version};
+use super::writer::NewExtent;
+use crate::tables::Broken;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl Part {
+    /// Returns the rows of this part that lie in `range`, or `None` if the two do not overlap.
+    fn narrowed(&self, runs: &Runs, range: &KeyRange) -> Result<Option<Part>, Broken> {
+        let Some(keys) = self.keys.overlap(range) else {
+            return Ok(None);
+        };
+        if keys == self.keys {
+            return Ok(Some(self.clone()));
+        }
+        let summary = runs.summary(&self.extent, Access::Bulk)?;
+        let blocks = summary.place(&summary.blocks_of(&keys)).len() as u128;
+        let bytes = u128::from(self.extent.bytes()) * blocks / self.extent.summary_at as u128;
+        Ok(Some(Part {
+            extent: Arc::clone(&self.extent),
+            keys,
+            bytes: bytes as u64,
+        }))
+    }
+}
+
+impl Partition {
+    /// Returns the rows of this partition that lie in `ranges`, as a partition with these `keys`.
+    fn narrowed(&self, runs: &Runs, ranges: &[KeyRange], keys: KeyRange) -> Result<Partition, Broken> {
+        let mut narrowed = Partition {
+            keys,
+            runs: Vec::new(),
+            garbage: 0,
+        };
+        for run in &self.runs {
+            let mut parts = Vec::new();
+            for range in ranges {
+                for part in &run.parts[run.parts_in(range)] {
+                    parts.extend(part.narrowed(runs, range)?);
+                }
+            }
+            narrowed.runs.extend((!parts.is_empty()).then(|| Run::new(parts)));
+        }
+        let share = u128::from(self.garbage) * u128::from(narrowed.bytes());
+        narrowed.garbage = share.div_ceil(u128::from(self.bytes().max(1))) as u64;
+        Ok(narrowed)
+    }
+
+    /// Adds parts that are newer than all runs. Each joins the oldest run that it reaches without passing an overlap, so
+    /// keys that arrive in order, as those of a snapshot do, need no merge.
+    fn add(&mut self, parts: Vec<Part>) {
+        let mut added = vec![Vec::new(); self.runs.len() + 1];
+        for part in parts {
+            let passed = self
+                .runs
+                .iter()
+                .take_while(|run| run.parts_in(&part.keys).is_empty());
+            added[passed.count()].push(part);
+        }
+        self.runs.insert(0, Arc::default());
+        for (run, mut parts) in self
+            .runs
+            .iter_mut()
+            .zip(added)
+            .filter(|(_, parts)| !parts.is_empty())
+        {
+            parts.extend_from_slice(&run.parts);
+            parts.sort_by(|one, two| one.keys.start.cmp(&two.keys.start));
+            *run = Run::new(parts);
+        }
+        self.runs.retain(|run| !run.parts.is_empty());
+    }
+}
+
+impl Version {
+    /// Adds extents that are in key order, and newer than all rows of this version.
+    pub(crate) fn add(&mut self, runs: &Runs, extents: &[NewExtent]) -> Result<(), Broken> {
+        for partition in &mut self.partitions {
+            let first = extents.partition_point(|new| new.extent.keys.end <= partition.keys.start);
+            let end = extents.partition_point(|new| new.extent.keys.start < partition.keys.end);
+            if first < end {
+                let (partition, mut parts) = (Arc::make_mut(partition), Vec::new());
+                for new in &extents[first..end] {
+                    parts.extend(Part::whole(Arc::clone(&new.extent)).narrowed(runs, &partition.keys)?);
+                    partition.garbage += new.garbage;
+                }
+                partition.add(parts);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes `key` the start of a partition.
+    pub(crate) fn split_at(&mut self, runs: &Runs, key: &Bytes) -> Result<(), Broken> {
+        let at = self.position_of(key);
+        let whole = Arc::clone(&self.partitions[at]);
+        if whole.keys.start < key && key < &whole.keys.end {
+            let half = |start: &Bytes, end: &Bytes| {
+                let keys = KeyRange::new(start.clone(), end.clone());
+                whole
+                    .narrowed(runs, std::slice::from_ref(&keys), keys.clone())
+                    .map(Arc::new)
+            };
+            let halves = [half(&whole.keys.start, key)?, half(key, &whole.keys.end)?];
+            self.partitions.splice(at..=at, halves);
+        }
+        Ok(())
+    }
+
+    /// Joins the partition that starts at `key` to the one before it.
+    pub(crate) fn join_at(&mut self, key: &[u8]) {
+        let at = self.position_of(key);
+        let right = self.partitions.remove(at);
+        let left = Arc::make_mut(&mut self.partitions[at - 1]);
+        // The oldest runs are the largest, so the two lists are aligned there.
+        let of_age = |runs: &[Arc<Run>], age: usize| runs.iter().rev().nth(age).cloned().unwrap_or_default();
+        let ages = (0..left.runs.len().max(right.runs.len())).rev();
+        let joined = ages.map(|age| {
+            Run::new(
+                [
+                    &of_age(&left.runs, age).parts[..],
+                    &of_age(&right.runs, age).parts,
+                ]
+                .concat(),
+            )
+        });
+        left.runs = joined.collect();
+        left.keys.end = right.keys.end.clone();
+        left.garbage += right.garbage;
+    }
+
+    /// Removes all rows in `range` from the runs.
+    pub(crate) fn remove(&mut self, runs: &Runs, range: &KeyRange) -> Result<(), Broken> {
+        let positions = self.partitions_in(range);
+        for partition in &mut self.partitions[positions] {
+            let kept = partition.keys.without(vec![range.clone()]);
+            *partition = Arc::new(partition.narrowed(runs, &kept, partition.keys.clone())?);
+        }
+        Ok(())
+    }
+
+    /// Replaces the inputs of a merge with its `output`. The merge covered the keys of its partition before `end`.
+    ///
+    /// Flushes may have added parts since the merge began, also to the runs that it read. Those parts are newer than the
+    /// output, so the output goes below the oldest run that holds an input.
+    pub(crate) fn replace(
+        &mut self,
+        runs: &Runs,
+        choice: &Choice,
+        end: &Bytes,
+        output: &[NewExtent],
+    ) -> Result<(), Broken> {
+        let merged = &choice.partition;
+        let added_garbage = self
+            .partition_of(&merged.keys.start)
+            .garbage
+            .saturating_sub(merged.garbage);
+        self.split_at(runs, end)?;
+        let parts = choice.inputs().iter().flat_map(|run| &run.parts);
+        let inputs: BTreeSet<(u64, &Bytes)> = parts
+            .map(|part| (part.extent.object.id, &part.keys.start))
+            .collect();
+        let is_input = |part: &Part| inputs.contains(&(part.extent.object.id, &part.keys.start));
+        let at = self.position_of(&merged.keys.start);
+        let partition = Arc::make_mut(&mut self.partitions[at]);
+        let before = partition.bytes();
+        let oldest = partition
+            .runs
+            .iter()
+            .rposition(|run| run.parts.iter().any(is_input));
+        let place = match oldest {
+            Some(oldest) if !choice.is_full() => oldest + 1,
+            _ => partition.runs.len(),
+        };
+        for run in partition
+            .runs
+            .iter_mut()
+            .filter(|run| run.parts.iter().any(is_input))
+        {
+            *run = Run::new(run.parts.iter().filter(|part| !is_input(part)).cloned().collect());
+        }
+        let output = output.iter().map(|new| Part::whole(Arc::clone(&new.extent)));
+        partition.runs.insert(place, Run::new(output.collect()));
+        partition.runs.retain(|run| !run.parts.is_empty());
+        // Only a full merge proves that no garbage is left, so an estimate never falls to 0 otherwise.
+        let dropped = before.saturating_sub(partition.bytes());
+        partition.garbage = match choice.is_full() {
+            true => added_garbage,
+            false => partition
+                .garbage
+                .saturating_sub(dropped)
+                .max(partition.garbage.min(1)),
+        };
+        Ok(())
+    }
+}

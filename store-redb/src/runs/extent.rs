@@ -1,0 +1,165 @@
+//! Extents and large values as memory knows them, and their rows in the table `objects`.
+//!
+//! ```text
+//! object = bytes page-bytes [extent]
+//! extent = first-key(length bytes) end-key(length bytes) rows summary-offset count large-value-ID*
+//! ```
+
+use super::index::Summary;
+use super::range::KeyRange;
+use crate::codec::{Malformed, Reader, put_bytes, put_varint};
+use crate::engine::lock;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+/// A key of the table `pages` holds the number of the page in this many bits, below the object's ID.
+pub(super) const PAGE_NUMBER_BITS: u32 = 24;
+
+/// The totals of all objects of a store. Objects update them when they are created and dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// The ID and length of each object that was dropped and is not deleted yet.
+    pub(crate) trash: Mutex<Vec<(u64, u64)>>,
+    /// The length of all objects that are in use.
+    pub(crate) object_bytes: AtomicU64,
+    /// The memory that indexes and filters take.
+    pub(crate) summary_bytes: AtomicU64,
+}
+
+/// An immutable byte string in the table `pages`. Dropping it schedules its deletion.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) id: u64,
+    pub(super) bytes: u64,
+    pub(super) page_bytes: usize,
+    ledger: Arc<Ledger>,
+}
+
+impl Object {
+    pub(super) fn new(id: u64, bytes: u64, page_bytes: usize, ledger: &Arc<Ledger>) -> Object {
+        ledger.object_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Object {
+            id,
+            bytes,
+            page_bytes,
+            ledger: Arc::clone(ledger),
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut row = Vec::new();
+        put_varint(&mut row, self.bytes);
+        put_varint(&mut row, self.page_bytes as u64);
+        row
+    }
+
+    pub(super) fn decode(
+        id: u64,
+        reader: &mut Reader<'_>,
+        ledger: &Arc<Ledger>,
+    ) -> Result<Object, Malformed> {
+        let (bytes, page_bytes) = (reader.varint()?, reader.varint()?);
+        let is_valid = (1..=1 << 20).contains(&page_bytes)
+            && bytes / page_bytes < 1 << PAGE_NUMBER_BITS
+            && id < u64::MAX >> PAGE_NUMBER_BITS;
+        match is_valid {
+            true => Ok(Object::new(id, bytes, page_bytes as usize, ledger)),
+            false => Err(Malformed("an object has impossible sizes")),
+        }
+    }
+}
+
+impl Drop for Object {
+    fn drop(&mut self) {
+        self.ledger.object_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        lock(&self.ledger.trash).push((self.id, self.bytes));
+    }
+}
+
+/// An object that holds blocks of rows, followed by their summary.
+#[derive(Debug)]
+pub(crate) struct Extent {
+    pub(crate) object: Object,
+    /// Starts at the first key, and ends just after the last one.
+    pub(super) keys: KeyRange,
+    pub(super) rows: u64,
+    pub(super) summary_at: usize,
+    /// The large values that the rows name, in the order of their IDs.
+    pub(super) large: Vec<Arc<Object>>,
+    /// Read at the first use, and kept in memory from then on.
+    pub(super) summary: OnceLock<Summary>,
+}
+
+impl Extent {
+    /// Returns the size of the extent together with its large values.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.object.bytes + self.large.iter().map(|value| value.bytes).sum::<u64>()
+    }
+
+    /// Returns the large value with this `id`.
+    pub(super) fn large_value(&self, id: u64) -> Result<&Arc<Object>, Malformed> {
+        let found = self.large.binary_search_by_key(&id, |value| value.id);
+        found
+            .map(|at| &self.large[at])
+            .map_err(|_| Malformed("a row names a large value that its extent lacks"))
+    }
+
+    /// Keeps the summary in memory, unless another thread was faster.
+    pub(super) fn keep_summary(&self, summary: Summary) -> &Summary {
+        self.summary.get_or_init(|| {
+            self.object
+                .ledger
+                .summary_bytes
+                .fetch_add(summary.memory_bytes(), Ordering::Relaxed);
+            summary
+        })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut row = self.object.encode();
+        put_bytes(&mut row, &self.keys.start);
+        put_bytes(&mut row, &self.keys.end);
+        let numbers = [self.rows, self.summary_at as u64, self.large.len() as u64];
+        for number in numbers.into_iter().chain(self.large.iter().map(|value| value.id)) {
+            put_varint(&mut row, number);
+        }
+        row
+    }
+
+    /// Decodes the part of a row that follows `object`. `values` are all large values of the store.
+    pub(super) fn decode(
+        object: Object,
+        reader: &mut Reader<'_>,
+        values: &BTreeMap<u64, Arc<Object>>,
+    ) -> Result<Extent, Malformed> {
+        let keys = KeyRange::new(reader.bytes()?, reader.bytes()?);
+        let (rows, summary_at) = (reader.varint()?, reader.varint()?);
+        let large = (0..reader.count()?).map(|_| {
+            let value = values.get(&reader.varint()?);
+            value.cloned().ok_or(Malformed("a large value is missing"))
+        });
+        let large = large.collect::<Result<Vec<_>, _>>()?;
+        if keys.is_empty() || rows == 0 || summary_at >= object.bytes || object.bytes > u64::from(u32::MAX) {
+            return Err(Malformed("an extent has impossible sizes"));
+        }
+        Ok(Extent {
+            object,
+            keys,
+            rows,
+            summary_at: summary_at as usize,
+            large,
+            summary: OnceLock::new(),
+        })
+    }
+}
+
+impl Drop for Extent {
+    fn drop(&mut self) {
+        let bytes = self.summary.get().map_or(0, Summary::memory_bytes);
+        self.object
+            .ledger
+            .summary_bytes
+            .fetch_sub(bytes, Ordering::Relaxed);
+    }
+}

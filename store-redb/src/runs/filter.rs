@@ -1,0 +1,71 @@
+//! The Bloom filter of an extent. With it, the write of a new key reads no block. All probes of a key lie in one cache
+//! line.
+
+use crate::codec::Malformed;
+
+const LINE_BYTES: usize = 64;
+const BITS_PER_KEY: usize = 12;
+const PROBES: u32 = 7;
+
+/// A filter reports about one absent key in this many as present.
+pub(super) const FALSE_POSITIVE_ONE_IN: u64 = 200;
+
+/// Returns the hash by which filters know a stored key. It is part of the format.
+pub(crate) fn hash_of(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
+}
+
+#[derive(Debug)]
+pub(super) struct Filter(Box<[u8]>);
+
+impl Filter {
+    pub(super) fn of(hashes: &[u64]) -> Filter {
+        let lines = (hashes.len() * BITS_PER_KEY).div_ceil(8 * LINE_BYTES).max(1);
+        let mut filter = Filter(vec![0; lines * LINE_BYTES].into());
+        for hash in hashes {
+            for (byte, bit) in filter.probes(*hash) {
+                filter.0[byte] |= bit;
+            }
+        }
+        filter
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Filter, Malformed> {
+        match !bytes.is_empty() && bytes.len().is_multiple_of(LINE_BYTES) {
+            true => Ok(Filter(bytes.into())),
+            false => Err(Malformed("a filter has a wrong length")),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(super) fn may_contain(&self, hash: u64) -> bool {
+        self.probes(hash).all(|(byte, bit)| self.0[byte] & bit != 0)
+    }
+
+    fn probes(&self, hash: u64) -> impl Iterator<Item = (usize, u8)> + use<> {
+        let line = (((hash >> 32) * (self.0.len() / LINE_BYTES) as u64) >> 32) as usize;
+        let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        (0..PROBES).map(move |probe| {
+            let bit = (mixed >> (1 + 9 * probe)) as usize % (8 * LINE_BYTES);
+            (line * LINE_BYTES + bit / 8, 1 << (bit % 8))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_contains_its_keys_and_few_others() {
+        let hash = |number: u64| hash_of(&number.to_be_bytes());
+        let filter = Filter::of(&(0..10_000).map(hash).collect::<Vec<_>>());
+        assert!((0..10_000).all(|number| filter.may_contain(hash(number))));
+        let false_positives = (10_000..210_000).filter(|number| filter.may_contain(hash(*number)));
+        let (found, expected) = (false_positives.count() as u64, 200_000 / FALSE_POSITIVE_ONE_IN);
+        assert!(expected / 2 < found && found < expected * 5 / 4, "{found}");
+    }
+}

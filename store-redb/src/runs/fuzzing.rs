@@ -1,0 +1,106 @@
+//! The decoders of runs as functions of bytes. Each adds the checksum itself, so that a fuzzer gets past it.
+
+use super::block::{Block, BlockBuilder, Large, Value, append_checksum};
+use super::extent::{Extent, Object};
+use super::filter::{Filter, hash_of};
+use super::index::Summary;
+use super::legacy::stored;
+use super::manifest::Extents;
+use super::range::KeyRange;
+use super::version::Partition;
+use crate::codec::Reader;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The offset of the summaries that are decoded here.
+const SUMMARY_AT: usize = 100;
+/// An extent of 200 bytes with the keys from `a` to `z`, which names the large value 1.
+const EXTENT: &[u8] = b"\xc8\x01\x10\x01a\x01z\x05\x64\x01\x01";
+
+/// Decodes `data` as a block, as a summary, as the row of an extent and as the row of a partition, and uses what is
+/// well-formed. Returns `true` if anything is.
+pub fn runs(data: &[u8]) -> bool {
+    block(data) | summary(data) | extent(data).is_some() | partition(data)
+}
+
+/// Returns one well-formed input of each kind.
+pub fn runs_seeds() -> Vec<Vec<u8>> {
+    let without_checksum = |bytes: &[u8]| bytes[..bytes.len() - 4].to_vec();
+    let block = |value: &[u8]| {
+        let (mut builder, mut bytes) = (BlockBuilder::default(), Vec::new());
+        builder.push(b"a", Value::Tombstone);
+        builder.push(b"ab", Value::Inline(value));
+        builder.push(
+            b"b",
+            Value::Large(Large {
+                id: 1,
+                bytes: 32,
+                checksum: 7,
+                head: b"head",
+            }),
+        );
+        builder.finish(1, &mut bytes);
+        without_checksum(&bytes)
+    };
+    let (blocks, mut summary) = ([(Vec::new(), 60), (b"m".to_vec(), 40)], Vec::new());
+    Summary::append(
+        1,
+        &KeyRange::new("a", "z"),
+        &blocks,
+        &Filter::of(&[hash_of(b"a")]),
+        &mut summary,
+    );
+    let partition = b"\x09\x02\x01\x02\x00\x01\x02\x01\x01b\x01c\x20".to_vec();
+    vec![
+        block(b"value"),
+        block(&[7; 500]),
+        without_checksum(&summary),
+        EXTENT.to_vec(),
+        partition,
+    ]
+}
+
+/// Returns `true` if `row` is a well-formed row of the table `data` of format 2.
+pub(crate) fn legacy_row(key: &[u8], row: &[u8]) -> bool {
+    stored(key, row).is_ok()
+}
+
+fn with_checksum(offset: usize, data: &[u8]) -> Vec<u8> {
+    let mut object = [&vec![0; offset], data].concat();
+    append_checksum(1, offset, &mut object);
+    object.split_off(offset)
+}
+
+fn block(data: &[u8]) -> bool {
+    Block::decode(1, 0, &with_checksum(0, data)).is_ok_and(|block| {
+        for row in block.rows_in(&KeyRange::all()) {
+            std::hint::black_box((block.find(block.key(row)), block.value(row).length()));
+        }
+        true
+    })
+}
+
+fn summary(data: &[u8]) -> bool {
+    let keys = KeyRange::new("a", "z");
+    Summary::decode(1, &keys, SUMMARY_AT, &with_checksum(SUMMARY_AT, data)).is_ok_and(|summary| {
+        std::hint::black_box(summary.filter.may_contain(hash_of(data)));
+        assert!(summary.place(&summary.blocks_of(&keys)).end <= SUMMARY_AT);
+        true
+    })
+}
+
+fn extent(data: &[u8]) -> Option<Extent> {
+    let (ledger, mut reader) = (Arc::default(), Reader::new(data));
+    let values = BTreeMap::from([(1, Arc::new(Object::new(1, 32, 16, &ledger)))]);
+    let object = Object::decode(2, &mut reader, &ledger).ok()?;
+    Extent::decode(object, &mut reader, &values).ok()
+}
+
+fn partition(data: &[u8]) -> bool {
+    let extents = Extents::from([(2, Arc::new(extent(EXTENT).expect("it is well-formed")))]);
+    Partition::decode(KeyRange::all(), data, &extents).is_ok_and(|partition| {
+        let again = Partition::decode(KeyRange::all(), &partition.encode(), &extents);
+        assert_eq!(again.map(|again| again.bytes()), Ok(partition.bytes()));
+        true
+    })
+}

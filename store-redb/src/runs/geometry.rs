@@ -1,0 +1,71 @@
+//! The sizes of extents, partitions and transactions. They follow from the size of the memtables and of the data, so a
+//! small store needs only a small reserve of disk space, and tests reach every case with a few kilobytes.
+
+/// The value that exactly fills a redb leaf of 16 KiB, beside the leaf's header and a key of 8 bytes.
+const PAGE_BYTES: usize = (16 << 10) - 16;
+/// The page of a store whose extents are smaller than [`PAGE_BYTES`].
+const SMALL_PAGE_BYTES: usize = 1000;
+
+/// The largest size at which a block is closed.
+pub(super) const BLOCK_BYTES_MAX: usize = 4096;
+
+/// A large value keeps at least this many bytes in its row. [`Head`](crate::Head) promises them.
+pub(super) const HEAD_BYTES_MIN: usize = 1024;
+
+/// The sizes for one flush or merge, in bytes. Readers do not depend on them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Geometry {
+    /// An extent is closed at this size, which includes its large values.
+    pub(crate) extent_bytes: u64,
+    /// A larger partition is split.
+    pub(crate) partition_bytes: u64,
+}
+
+impl Geometry {
+    /// Both sizes grow with the data, so that a store with small memtables does not get millions of extents.
+    pub(crate) fn new(memtable_bytes: u64, stored_bytes: u64) -> Geometry {
+        let extent_bytes = (memtable_bytes / 128)
+            .max(stored_bytes >> 16)
+            .clamp(1 << 10, 1 << 20);
+        let partition_bytes = memtable_bytes.min(128 << 20).max(stored_bytes / 512);
+        Geometry {
+            extent_bytes,
+            partition_bytes: partition_bytes.clamp(16 * extent_bytes, 1 << 30),
+        }
+    }
+
+    pub(super) fn page_bytes(self) -> usize {
+        if self.extent_bytes < PAGE_BYTES as u64 {
+            SMALL_PAGE_BYTES
+        } else {
+            PAGE_BYTES
+        }
+    }
+
+    pub(super) fn block_bytes(self) -> usize {
+        (self.extent_bytes as usize / 4).min(BLOCK_BYTES_MAX)
+    }
+
+    /// Returns how many bytes of a value of this `length` stay in its row. The rest fills whole pages.
+    pub(super) fn inline_bytes(self, length: usize) -> usize {
+        match length.checked_sub(HEAD_BYTES_MIN) {
+            Some(rest) if rest >= 2 * self.page_bytes() => HEAD_BYTES_MIN + rest % self.page_bytes(),
+            _ => length,
+        }
+    }
+
+    /// Returns the size of one transaction. redb writes a page twice if it is evicted before its transaction commits.
+    pub(crate) fn batch_bytes(self) -> u64 {
+        4 * self.extent_bytes
+    }
+
+    /// Returns how much a merge writes in one step while disk space is short.
+    pub(crate) fn step_bytes(self) -> u64 {
+        8 * self.extent_bytes
+    }
+
+    /// Returns the disk space that such steps need: the output of one, and a partly read extent of each run.
+    pub(crate) fn merge_reserve(self) -> u64 {
+        self.step_bytes() + 40 * self.extent_bytes
+    }
+}

@@ -1,0 +1,169 @@
+//! The rows of formats 1 and 2: one row of the table `data` for each key, with values above 2 KiB cut into `chunks`.
+//! Nothing is added to these tables. Merges move their rows into runs in key order, and delete what they have moved.
+
+use super::cursor::Direction;
+use super::lookup::Depth;
+use super::range::KeyRange;
+use crate::codec::{Malformed, Reader};
+use crate::commit::{ReadHold, Reading};
+use crate::order::Order;
+use crate::tables::{Broken, CHUNKS, DATA, Head, unseal};
+use bytes::Bytes;
+use redb::{ReadOnlyTable, ReadableTable, WriteTransaction};
+use std::sync::Arc;
+
+const INLINE: u8 = 0;
+const CHUNKED: u8 = 1;
+
+/// The tables of format 2 as of one commit. At least one row is left.
+pub(crate) struct Legacy {
+    /// The first key.
+    pub(crate) start: Bytes,
+    data: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    chunks: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    _hold: ReadHold,
+}
+
+/// The content of a row of `data`.
+pub(super) enum Stored<'a> {
+    Inline(&'a [u8]),
+    Chunked { length: usize, chunks: u32 },
+}
+
+pub(super) fn stored<'a>(key: &[u8], row: &'a [u8]) -> Result<Stored<'a>, Malformed> {
+    let mut reader = Reader::new(unseal(key, row)?);
+    match reader.byte()? {
+        INLINE => Ok(Stored::Inline(reader.rest())),
+        CHUNKED => Ok(Stored::Chunked {
+            length: usize::try_from(reader.varint()?).map_err(|_| Malformed("a value's length"))?,
+            chunks: u32::try_from(reader.varint()?).map_err(|_| Malformed("a value's chunks"))?,
+        }),
+        _ => Err(Malformed("a value of an unknown kind")),
+    }
+}
+
+impl Legacy {
+    /// Opens the tables. Returns `None` if no row is left.
+    pub(crate) fn open(transaction: &Reading) -> Result<Option<Arc<Legacy>>, Broken> {
+        let data = transaction.open_table(DATA)?;
+        let Some((key, row)) = data.first()? else {
+            return Ok(None);
+        };
+        let start = Bytes::copy_from_slice(key.value());
+        unseal(&start, row.value())?;
+        drop((key, row));
+        let chunks = transaction.open_table(CHUNKS)?;
+        Ok(Some(Arc::new(Legacy {
+            start,
+            data,
+            chunks,
+            _hold: transaction.hold(),
+        })))
+    }
+
+    /// Deletes the rows before `end`. A chunk of theirs may sort after `end`, and is then deleted by a later call.
+    pub(crate) fn delete_before(transaction: &WriteTransaction, end: &[u8]) -> Result<u64, Broken> {
+        let mut bytes = 0;
+        for table in [DATA, CHUNKS] {
+            transaction
+                .open_table(table)?
+                .retain_in::<&[u8], _>(..end, |key, row| {
+                    bytes += (key.len() + row.len()) as u64;
+                    false
+                })?;
+        }
+        if transaction.open_table(DATA)?.first()?.is_none() {
+            transaction.open_table(CHUNKS)?.retain(|_, _| false)?;
+        }
+        Ok(bytes)
+    }
+
+    pub(super) fn get(&self, key: &[u8], depth: Depth) -> Result<Option<Head>, Broken> {
+        match self.data.get(key)? {
+            None => self.check_absent(key).map(|()| None),
+            Some(row) => self.value(key, row.value(), depth).map(Some),
+        }
+    }
+
+    /// redb does not verify what it reads. If a key is missing, one of its neighbours may be that row with a damaged key.
+    fn check_absent(&self, key: &[u8]) -> Result<(), Broken> {
+        if let Some(row) = self.data.range(..key)?.next_back() {
+            let (found, row) = row?;
+            Order::within(&[], Some(key)).pass(found.value())?;
+            unseal(found.value(), row.value())?;
+        }
+        if let Some(row) = self.data.range(key..)?.next() {
+            let (found, row) = row?;
+            let mut order = Order::of_all();
+            order.pass(key)?;
+            order.pass(found.value())?;
+            unseal(found.value(), row.value())?;
+        }
+        Ok(())
+    }
+
+    /// Verifies a row of `data`, and gathers its chunks.
+    fn value(&self, key: &[u8], row: &[u8], depth: Depth) -> Result<Head, Broken> {
+        let (length, chunks) = match stored(key, row)? {
+            Stored::Inline(value) => return Ok(Bytes::copy_from_slice(value).into()),
+            Stored::Chunked { length, chunks } if depth == Depth::Head => (length, chunks.min(1)),
+            Stored::Chunked { length, chunks } => (length, chunks),
+        };
+        let mut value = Vec::new();
+        for number in 0..chunks {
+            let chunk_key = [key, &number.to_be_bytes()].concat();
+            let row = self
+                .chunks
+                .get(chunk_key.as_slice())?
+                .ok_or(Malformed("a chunk is missing"))?;
+            value.extend_from_slice(unseal(&chunk_key, row.value())?);
+        }
+        match depth == Depth::Head || value.len() == length {
+            true => Ok(Head {
+                bytes: value.into(),
+                length,
+            }),
+            false => Err(Malformed("a value's chunks have a wrong length").into()),
+        }
+    }
+}
+
+/// Walks over a range of the rows. It always waits for the disk.
+pub(super) struct LegacyCursor {
+    rows: redb::Range<'static, &'static [u8], &'static [u8]>,
+    legacy: Arc<Legacy>,
+    /// The keys that are still to come. On a damaged page, redb's walk may leave them or go back.
+    rest: KeyRange,
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+}
+
+impl LegacyCursor {
+    pub(super) fn new(legacy: &Arc<Legacy>, range: &KeyRange) -> Result<LegacyCursor, Broken> {
+        Ok(LegacyCursor {
+            rows: legacy.data.range(&range.start[..]..&range.end[..])?,
+            legacy: Arc::clone(legacy),
+            rest: range.clone(),
+            key: Bytes::new(),
+            value: Bytes::new(),
+        })
+    }
+
+    /// Moves to the next row. Returns `false` at the end.
+    pub(super) fn step(&mut self, direction: Direction) -> Result<bool, Broken> {
+        let Some((key, row)) = direction.next(&mut self.rows).transpose()? else {
+            return Ok(false);
+        };
+        let after = super::range::key_after(key.value());
+        self.key = after.slice(..after.len() - 1);
+        if self.key < self.rest.start || self.key >= self.rest.end {
+            return Err(Malformed("rows out of order").into());
+        }
+        match direction {
+            Direction::Forward => self.rest.start = after,
+            Direction::Backward => self.rest.end = self.key.clone(),
+        }
+        self.value = self.legacy.value(&self.key, row.value(), Depth::Whole)?.bytes;
+        Ok(true)
+    }
+}

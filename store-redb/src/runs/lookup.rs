@@ -1,0 +1,115 @@
+//! Finds one key. A lookup asks the filter of each run, newest first, and reads a block only where a filter matches.
+
+use super::block::{Block, Value};
+use super::extent::Extent;
+use super::filter::{FALSE_POSITIVE_ONE_IN, hash_of};
+use super::objects::{Access, ReadError, Runs};
+use super::version::{Run, Version};
+use crate::tables::{Broken, Head};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The part of a value that a reader needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// The beginning and the length. The object of a large value is not read.
+    Head,
+    Whole,
+}
+
+/// An estimate of the older rows that a new row hides.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Hidden {
+    /// If this is false, no older run contains the key.
+    pub(crate) may_exist: bool,
+    /// May be negative, so that the false positives of the filters cancel out over many keys.
+    pub(crate) bytes: i64,
+}
+
+impl Runs {
+    /// Returns the value of a stored key.
+    pub(crate) fn get(
+        &self,
+        version: &Version,
+        key: &[u8],
+        depth: Depth,
+        access: Access,
+    ) -> Result<Option<Head>, ReadError> {
+        let hash = hash_of(key);
+        for part in version
+            .partition_of(key)
+            .runs
+            .iter()
+            .filter_map(|run| run.part_of(key))
+        {
+            if let Some((block, row)) = self.find(&part.extent, key, hash, access)? {
+                return self.resolve(Some(&part.extent), block.value(row), depth, access);
+            }
+        }
+        match version.legacy_of(key) {
+            Some(legacy) => self.read_legacy(hash, access, || legacy.get(key, depth)),
+            None => Ok(None),
+        }
+    }
+
+    fn find(
+        &self,
+        extent: &Extent,
+        key: &[u8],
+        hash: u64,
+        access: Access,
+    ) -> Result<Option<(Arc<Block>, usize)>, ReadError> {
+        let summary = self.summary(extent, access)?;
+        if !summary.filter.may_contain(hash) {
+            return Ok(None);
+        }
+        let block = self.block(extent, summary.block_of(key), access)?;
+        Ok(block.find(key).map(|row| (block, row)))
+    }
+
+    /// Copies the value of a row out of its block, or reads it from its own object. Returns `None` for a tombstone.
+    pub(super) fn resolve(
+        &self,
+        extent: Option<&Extent>,
+        value: Value<'_>,
+        depth: Depth,
+        access: Access,
+    ) -> Result<Option<Head>, ReadError> {
+        let bytes = match (value, depth) {
+            (Value::Tombstone, _) => return Ok(None),
+            (Value::Inline(bytes), _) => Bytes::copy_from_slice(bytes),
+            (Value::Large(large), Depth::Head) => Bytes::copy_from_slice(large.head),
+            (Value::Large(large), Depth::Whole) => {
+                self.large_value(extent.expect("only extents name large values"), large, access)?
+            }
+        };
+        Ok(Some(Head {
+            bytes,
+            length: value.length() as usize,
+        }))
+    }
+
+    /// Estimates what a new row with this key hides in `runs`. The size of a row is taken as the mean of its extent,
+    /// unless the extent has large values, which would make the mean useless.
+    pub(crate) fn hidden_by(&self, runs: &[Arc<Run>], key: &[u8], hash: u64) -> Result<Hidden, Broken> {
+        let mut hidden = Hidden::default();
+        for extent in runs.iter().filter_map(|run| Some(&run.part_of(key)?.extent)) {
+            if extent.large.is_empty() {
+                let mean = (extent.object.bytes / extent.rows).cast_signed().max(1);
+                hidden.may_exist = self.summary(extent, Access::Bulk)?.filter.may_contain(hash);
+                hidden.bytes += if hidden.may_exist {
+                    mean
+                } else {
+                    -mean / FALSE_POSITIVE_ONE_IN.cast_signed()
+                };
+            } else if let Some((block, row)) = self.find(extent, key, hash, Access::Bulk)? {
+                hidden.may_exist = true;
+                hidden.bytes += (key.len() as u64 + block.value(row).length()).cast_signed();
+            }
+            if hidden.may_exist {
+                break;
+            }
+        }
+        Ok(hidden)
+    }
+}

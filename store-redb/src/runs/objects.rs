@@ -1,0 +1,273 @@
+//! Reads and deletes the bytes of objects. Pages are read through the newest published transaction of redb, so a reader
+//! that holds an old version pins only its own objects.
+
+use super::block::{Block, Large, checksum};
+use super::cache::Cache;
+use super::extent::{Extent, Ledger, Object, PAGE_NUMBER_BITS};
+use super::index::Summary;
+use super::version::{Shape, Version};
+use crate::codec::Malformed;
+use crate::commit::Reading;
+use crate::engine::lock;
+use crate::tables::{Broken, OBJECTS, PAGES};
+use bytes::Bytes;
+use redb::{ReadOnlyTable, TableError, WriteTransaction};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+const CACHE_SHARDS: usize = 16;
+/// Large values get one part in this many of the cache.
+const LARGE_VALUE_SHARE: usize = 4;
+
+/// The way in which a reader gets the blocks that are not cached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// It fails with [`ReadError::Miss`].
+    CacheOnly,
+    /// It reads them and caches them.
+    Blocking,
+    /// It reads ahead and bypasses the cache. For readers that pass each row once.
+    Bulk,
+}
+
+#[derive(Debug)]
+pub(crate) enum ReadError {
+    /// The read would have to wait for the disk.
+    Miss,
+    Broken(Broken),
+}
+
+impl From<Broken> for ReadError {
+    fn from(broken: Broken) -> ReadError {
+        ReadError::Broken(broken)
+    }
+}
+
+impl From<Malformed> for ReadError {
+    fn from(malformed: Malformed) -> ReadError {
+        ReadError::Broken(malformed.into())
+    }
+}
+
+/// For readers that may wait, and therefore never miss.
+impl From<ReadError> for Broken {
+    fn from(error: ReadError) -> Broken {
+        match error {
+            ReadError::Broken(broken) => broken,
+            ReadError::Miss => unreachable!("only `Access::CacheOnly` misses"),
+        }
+    }
+}
+
+/// A durable commit, as readers see it.
+pub(crate) struct View {
+    pub(crate) version: Arc<Version>,
+    /// `None` until the first commit of format 3.
+    pages: Option<ReadOnlyTable<&'static [u8; 8], &'static [u8]>>,
+    pub(crate) transaction: Reading,
+}
+
+impl View {
+    pub(crate) fn new(transaction: Reading, version: Arc<Version>) -> Result<View, Broken> {
+        let pages = match transaction.open_table(PAGES) {
+            Err(TableError::TableDoesNotExist(_)) => None,
+            opened => Some(opened?),
+        };
+        Ok(View {
+            version,
+            pages,
+            transaction,
+        })
+    }
+}
+
+/// The state that all readers and writers of runs share.
+pub(crate) struct Runs {
+    /// `None` once the store is closed.
+    view: Mutex<Option<Arc<View>>>,
+    shape: Mutex<Shape>,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(super) next_id: AtomicU64,
+    cache_bytes: usize,
+    blocks: Cache<Arc<Block>>,
+    large_values: Cache<Bytes>,
+    pub(crate) hits: AtomicU64,
+    pub(crate) misses: AtomicU64,
+}
+
+pub(super) fn page_key(id: u64, page: usize) -> [u8; 8] {
+    (id << PAGE_NUMBER_BITS | page as u64).to_be_bytes()
+}
+
+impl Runs {
+    pub(super) fn new(cache_bytes: usize) -> Runs {
+        Runs {
+            view: Mutex::default(),
+            shape: Mutex::default(),
+            ledger: Arc::default(),
+            next_id: AtomicU64::new(1),
+            cache_bytes,
+            blocks: Cache::new(CACHE_SHARDS),
+            large_values: Cache::new(1),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the newest durable commit. Fails once the store is closed.
+    pub(crate) fn view(&self) -> Result<Arc<View>, Broken> {
+        Ok(lock(&self.view).clone().ok_or(redb::Error::DatabaseClosed)?)
+    }
+
+    /// Replaces the view. `None` closes it.
+    pub(crate) fn set_view(&self, view: Option<View>) {
+        if let Some(shape) = view.as_ref().map(|view| view.version.shape()) {
+            *lock(&self.shape) = shape;
+        }
+        let old = std::mem::replace(&mut *lock(&self.view), view.map(Arc::new));
+        drop(old); // outside the lock, because it ends a transaction
+    }
+
+    /// Returns the totals of the newest version.
+    pub(crate) fn shape(&self) -> Shape {
+        *lock(&self.shape)
+    }
+
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        (self.blocks.bytes() + self.large_values.bytes()) as u64
+    }
+
+    /// Returns the capacity for blocks. Summaries and large values take from it, but it keeps a quarter of the cache.
+    fn block_capacity(&self) -> usize {
+        let taken = self.ledger.summary_bytes.load(Ordering::Relaxed) as usize + self.large_values.bytes();
+        self.cache_bytes.saturating_sub(taken).max(self.cache_bytes / 4)
+    }
+
+    /// Reads a range of an object's bytes.
+    pub(super) fn read(&self, object: &Object, range: Range<usize>) -> Result<Vec<u8>, Broken> {
+        const MISSING: Malformed = Malformed("a page of an object is missing or has a wrong length");
+        let view = self.view()?;
+        let pages = view.pages.as_ref().ok_or(MISSING)?;
+        let mut bytes = Vec::with_capacity(range.len());
+        while bytes.len() < range.len() {
+            let at = range.start + bytes.len();
+            let page = pages
+                .get(&page_key(object.id, at / object.page_bytes))?
+                .ok_or(MISSING)?;
+            let start = at % object.page_bytes;
+            let end = object.page_bytes.min(start + range.end - at);
+            bytes.extend_from_slice(page.value().get(start..end).ok_or(MISSING)?);
+        }
+        Ok(bytes)
+    }
+
+    pub(super) fn summary<'e>(&self, extent: &'e Extent, access: Access) -> Result<&'e Summary, ReadError> {
+        if let Some(summary) = extent.summary.get() {
+            return Ok(summary);
+        }
+        self.begin_read(access)?;
+        let Extent {
+            object,
+            keys,
+            summary_at,
+            ..
+        } = extent;
+        let stored = self.read(object, *summary_at..object.bytes as usize)?;
+        Ok(extent.keep_summary(Summary::decode(object.id, keys, *summary_at, &stored)?))
+    }
+
+    /// Returns the block with this `number`, from the cache if it is there.
+    pub(super) fn block(
+        &self,
+        extent: &Extent,
+        number: usize,
+        access: Access,
+    ) -> Result<Arc<Block>, ReadError> {
+        let key = (extent.object.id, number as u64);
+        if let Some(block) = self.blocks.get(key) {
+            self.hits.fetch_add(1, Ordering::Relaxed);
+            return Ok(block);
+        }
+        let place = self.summary(extent, access)?.place(&(number..number + 1));
+        self.begin_read(access)?;
+        let stored = self.read(&extent.object, place.clone())?;
+        let block = Arc::new(Block::decode(extent.object.id, place.start, &stored)?);
+        if access != Access::Bulk {
+            self.blocks.insert(
+                key,
+                Arc::clone(&block),
+                block.memory_bytes(),
+                self.block_capacity(),
+            );
+        }
+        Ok(block)
+    }
+
+    /// Returns the whole of a large value that a row of `extent` names.
+    pub(super) fn large_value(
+        &self,
+        extent: &Extent,
+        large: Large<'_>,
+        access: Access,
+    ) -> Result<Bytes, ReadError> {
+        if let Some(value) = self.large_values.get((large.id, 0)) {
+            self.hits.fetch_add(1, Ordering::Relaxed);
+            return Ok(value);
+        }
+        self.begin_read(access)?;
+        let object = extent.large_value(large.id)?;
+        let rest = self.read(object, 0..object.bytes as usize)?;
+        if object.bytes != large.bytes || checksum(large.id, 0, &rest) != large.checksum {
+            return Err(Malformed("the checksum of a large value does not match").into());
+        }
+        let value = Bytes::from([large.head, &rest].concat());
+        if access != Access::Bulk {
+            let capacity = self.cache_bytes / LARGE_VALUE_SHARE;
+            self.large_values
+                .insert((large.id, 0), value.clone(), value.len(), capacity);
+        }
+        Ok(value)
+    }
+
+    /// Prepares the read of a key in the tables of format 2. The cache only records that the key was read recently, and
+    /// that its pages are therefore in redb's cache or the system's.
+    pub(super) fn read_legacy<T>(
+        &self,
+        hash: u64,
+        access: Access,
+        read: impl FnOnce() -> Result<T, Broken>,
+    ) -> Result<T, ReadError> {
+        const PAGE_BYTES: usize = 4096;
+        let key = (0, hash); // no object has the ID 0
+        if self.blocks.get(key).is_none() {
+            self.begin_read(access)?;
+        }
+        let found = read()?;
+        self.blocks
+            .insert(key, Arc::default(), PAGE_BYTES, self.block_capacity());
+        Ok(found)
+    }
+
+    /// Counts a miss of the cache, or fails if the reader must not wait.
+    fn begin_read(&self, access: Access) -> Result<(), ReadError> {
+        match access {
+            Access::CacheOnly => return Err(ReadError::Miss),
+            Access::Blocking => drop(self.misses.fetch_add(1, Ordering::Relaxed)),
+            Access::Bulk => {}
+        }
+        Ok(())
+    }
+}
+
+/// Deletes the pages and rows of the objects with these IDs, which must ascend.
+pub(crate) fn delete_objects(transaction: &WriteTransaction, ids: &[u64]) -> Result<(), Broken> {
+    let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
+    for neighbours in ids.chunk_by(|one, two| one + 1 == *two) {
+        let (first, end) = (neighbours[0], neighbours[neighbours.len() - 1] + 1);
+        // `remove` would rewrite a branch for each page.
+        pages.retain_in::<&[u8; 8], _>(&page_key(first, 0)..&page_key(end, 0), |_, _| false)?;
+        objects.retain_in::<&[u8; 8], _>(&first.to_be_bytes()..&end.to_be_bytes(), |_, _| false)?;
+    }
+    Ok(())
+}

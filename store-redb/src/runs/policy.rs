@@ -1,0 +1,213 @@
+//! Decides which runs are merged next, and which partitions are split or joined. These are pure functions of a version.
+//!
+//! * The newest runs of a partition are merged once they are three times as large as the oldest of them. Four runs of one
+//!   size therefore become one, and a row is rewritten once for each fourfold growth of the data.
+//! * All runs of a partition are merged when too much of it is garbage, or when it consists of many small extents.
+
+use super::geometry::Geometry;
+use super::version::{Partition, Run, Version};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The number of runs of similar size that are merged.
+const FAN_IN: usize = 4;
+/// A partition with this many runs is merged whatever their sizes are.
+const RUNS_MAX: usize = 14;
+/// A conversion of format 2 yields to the merge of a partition with this many runs.
+const URGENT_RUNS: usize = 8;
+
+/// The amount of garbage that is worth a merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Eagerness {
+    /// Clients are writing, so a third of a partition must be garbage.
+    Busy,
+    /// A seventh suffices.
+    Idle,
+    /// Disk space is short, so any garbage suffices.
+    Desperate,
+}
+
+/// The inputs of one merge: the newest runs of a partition.
+#[derive(Clone, Debug)]
+pub(crate) struct Choice {
+    pub(crate) partition: Arc<Partition>,
+    count: usize,
+    /// Whether the merge also reads the rows of format 2, and deletes them.
+    pub(crate) converts: bool,
+}
+
+impl Choice {
+    /// Chooses all runs of a partition.
+    pub(crate) fn full(partition: &Arc<Partition>) -> Choice {
+        Choice {
+            partition: Arc::clone(partition),
+            count: partition.runs.len(),
+            converts: false,
+        }
+    }
+
+    pub(crate) fn inputs(&self) -> &[Arc<Run>] {
+        &self.partition.runs[..self.count]
+    }
+
+    /// Returns the runs of the partition that the merge leaves alone.
+    pub(crate) fn older(&self) -> &[Arc<Run>] {
+        &self.partition.runs[self.count..]
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.older().is_empty()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.inputs().iter().map(|run| run.bytes).sum()
+    }
+}
+
+/// Returns how many of the newest runs, with these `sizes`, are due to be merged.
+fn due_runs(sizes: impl Iterator<Item = u64>) -> Option<usize> {
+    let (mut newer, mut count, mut due) = (0, 0, None);
+    for size in sizes {
+        count += 1;
+        // The tolerance lets four runs of nearly equal size count as equal.
+        if count >= FAN_IN && newer * 4 >= size * 11 {
+            due = Some(count);
+        }
+        newer += size;
+    }
+    due.or_else(|| (count >= RUNS_MAX).then(|| count - RUNS_MAX + FAN_IN))
+}
+
+impl Version {
+    /// Returns the garbage of each partition. It includes the rows of extents that no part shows any more.
+    pub(crate) fn garbage(&self) -> Vec<u64> {
+        let narrowed = |partition: &Partition| -> Vec<(u64, u64, u64)> {
+            let runs = partition.runs.iter();
+            let parts = runs.flat_map(|run| run.narrowed.iter().map(|at| &run.parts[*at]));
+            parts
+                .map(|part| (part.extent.object.id, part.extent.bytes(), part.bytes))
+                .collect()
+        };
+        let narrowed: Vec<_> = self
+            .partitions
+            .iter()
+            .map(|partition| narrowed(partition))
+            .collect();
+        let mut shown = BTreeMap::<u64, u64>::new();
+        for (id, _, bytes) in narrowed.iter().flatten() {
+            *shown.entry(*id).or_default() += bytes;
+        }
+        let garbage = self.partitions.iter().zip(&narrowed).map(|(partition, parts)| {
+            let hidden = parts.iter().map(|(id, whole, _)| whole.saturating_sub(shown[id]));
+            partition.garbage + hidden.sum::<u64>()
+        });
+        garbage.collect()
+    }
+
+    /// Returns the merge that is due in each partition, if any, with the thousandths of the partition that are garbage.
+    pub(crate) fn due_merges(&self, geometry: Geometry, eagerness: Eagerness) -> Vec<Option<(Choice, u64)>> {
+        let due = self
+            .partitions
+            .iter()
+            .zip(self.garbage())
+            .map(|(partition, garbage)| {
+                let bytes = partition.bytes().max(1);
+                let has_garbage = match eagerness {
+                    Eagerness::Busy => garbage > bytes / 3,
+                    Eagerness::Idle => garbage > bytes / 7,
+                    Eagerness::Desperate => garbage > 0,
+                };
+                let parts: usize = partition.runs.iter().map(|run| run.parts.len()).sum();
+                let is_fragmented = parts as u64 > 64 + 8 * bytes / geometry.extent_bytes;
+                let count = match has_garbage || is_fragmented {
+                    true => Some(partition.runs.len()).filter(|count| *count > 0),
+                    false => due_runs(partition.runs.iter().map(|run| run.bytes)),
+                };
+                let choice = Choice {
+                    count: count?,
+                    ..Choice::full(partition)
+                };
+                Some((choice, garbage.saturating_mul(1000) / bytes))
+            });
+        due.collect()
+    }
+
+    /// Returns the most urgent merge.
+    pub(crate) fn next_merge(&self, geometry: Geometry, eagerness: Eagerness) -> Option<Choice> {
+        let due = self.due_merges(geometry, eagerness).into_iter().flatten();
+        let best = due.max_by_key(|(choice, garbage)| match eagerness {
+            Eagerness::Desperate => (*garbage, 0),
+            Eagerness::Busy | Eagerness::Idle => (choice.partition.runs.len() as u64, *garbage),
+        });
+        let best = best.map(|(choice, _)| choice);
+        let is_urgent = |choice: &Choice| choice.partition.runs.len() >= URGENT_RUNS;
+        match &self.legacy {
+            Some(legacy) if !best.as_ref().is_some_and(is_urgent) => Some(Choice {
+                converts: true,
+                ..Choice::full(self.partition_of(&legacy.start))
+            }),
+            _ => best,
+        }
+    }
+
+    /// Returns the key at which the first partition that is too large can be halved.
+    pub(crate) fn next_split(&self, geometry: Geometry) -> Option<Bytes> {
+        let mut large = self
+            .partitions
+            .iter()
+            .filter(|partition| partition.bytes() > geometry.partition_bytes);
+        large.find_map(|partition| {
+            let mut parts: Vec<_> = partition.runs.iter().flat_map(|run| &run.parts).collect();
+            parts.sort_by_key(|part| &part.keys.start);
+            let (first, half, mut passed) = (&parts[0].keys.start, partition.bytes() / 2, 0);
+            let middle = parts.iter().find(|part| {
+                passed += part.bytes;
+                passed > half && part.keys.start > first
+            });
+            middle.map(|part| part.keys.start.clone())
+        })
+    }
+
+    /// Returns the border between two neighbours that are small enough to be joined. A partition that waits for a merge
+    /// is not joined, because a merge in steps would then start again.
+    pub(crate) fn next_join(&self, geometry: Geometry) -> Option<Bytes> {
+        let due = self.due_merges(geometry, Eagerness::Idle);
+        let joinable = (1..self.partitions.len()).find(|&right| {
+            let pair = &self.partitions[right - 1..=right];
+            let is_converted = self
+                .legacy
+                .as_ref()
+                .is_none_or(|legacy| pair[1].keys.end <= legacy.start);
+            let is_small = pair[0].bytes() + pair[1].bytes() <= geometry.partition_bytes / 2;
+            is_converted && is_small && due[right - 1].is_none() && due[right].is_none()
+        });
+        joinable.map(|right| self.partitions[right].keys.start.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cost_of_a_flush_grows_with_the_logarithm_of_the_data() {
+        for (flushes, copies_max) in [(16, 2), (256, 4), (4096, 8)] {
+            let (mut runs, mut merged) = (Vec::new(), 0);
+            for flush in 0..flushes {
+                runs.insert(0, 1000 + flush * 37 % 50);
+                while let Some(count) = due_runs(runs.iter().copied()) {
+                    let output: u64 = runs.drain(..count).sum();
+                    runs.insert(0, output);
+                    merged += output;
+                }
+                assert!(runs.len() < RUNS_MAX);
+            }
+            let stored: u64 = runs.iter().sum();
+            assert!(
+                merged <= copies_max * stored,
+                "{flushes} flushes: {merged} for {stored}"
+            );
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Versions, partitions, runs and parts: the immutable description of where the rows are. `edit.rs` derives one version
+//! from another.
+
+use super::extent::Extent;
+use super::legacy::Legacy;
+use super::range::KeyRange;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The rows of an extent that lie in a range of keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    pub(crate) extent: Arc<Extent>,
+    /// Lies within the extent's keys.
+    pub(super) keys: KeyRange,
+    /// The part's share of [`Extent::bytes`], estimated from its blocks.
+    pub(super) bytes: u64,
+}
+
+impl Part {
+    pub(super) fn whole(extent: Arc<Extent>) -> Part {
+        Part {
+            keys: extent.keys.clone(),
+            bytes: extent.bytes(),
+            extent,
+        }
+    }
+
+    pub(super) fn is_narrowed(&self) -> bool {
+        self.keys != self.extent.keys
+    }
+}
+
+/// Parts in key order that do not overlap.
+#[derive(Debug, Default)]
+pub(crate) struct Run {
+    pub(crate) parts: Vec<Part>,
+    pub(crate) bytes: u64,
+    /// The positions of the parts that are narrower than their extents.
+    pub(super) narrowed: Vec<usize>,
+}
+
+impl Run {
+    pub(super) fn new(parts: Vec<Part>) -> Arc<Run> {
+        let is_sorted = parts.is_sorted_by(|one, two| one.keys.end <= two.keys.start);
+        assert!(is_sorted, "the parts of a run do not overlap");
+        Arc::new(Run {
+            bytes: parts.iter().map(|part| part.bytes).sum(),
+            narrowed: (0..parts.len()).filter(|at| parts[*at].is_narrowed()).collect(),
+            parts,
+        })
+    }
+
+    /// Returns the part whose range contains `key`.
+    pub(super) fn part_of(&self, key: &[u8]) -> Option<&Part> {
+        let after = self.parts.partition_point(|part| part.keys.start <= key);
+        Some(&self.parts[after.checked_sub(1)?]).filter(|part| part.keys.end > key)
+    }
+
+    /// Returns the positions of the parts that overlap `range`, which must not be empty.
+    pub(super) fn parts_in(&self, range: &KeyRange) -> Range<usize> {
+        let first = self.parts.partition_point(|part| part.keys.end <= range.start);
+        first..self.parts.partition_point(|part| part.keys.start < range.end)
+    }
+}
+
+/// A range of stored keys that is merged independently of the others.
+#[derive(Clone, Debug)]
+pub(crate) struct Partition {
+    pub(crate) keys: KeyRange,
+    /// Newest first. No run is empty, and every part lies within `keys`.
+    pub(crate) runs: Vec<Arc<Run>>,
+    /// An estimate of the bytes of tombstones and of rows that newer rows hide.
+    pub(crate) garbage: u64,
+}
+
+impl Partition {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.bytes).sum()
+    }
+}
+
+/// All rows of the store as of one durable commit.
+#[derive(Clone)]
+pub(crate) struct Version {
+    /// In key order. Together they cover all keys.
+    pub(crate) partitions: Vec<Arc<Partition>>,
+    /// The rows of format 2 that are not converted yet. They are older than all runs.
+    pub(crate) legacy: Option<Arc<Legacy>>,
+}
+
+/// The totals of a version.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Shape {
+    pub(crate) bytes: u64,
+    pub(crate) partitions: u64,
+    pub(crate) parts: u64,
+    /// The largest number of runs in one partition.
+    pub(crate) runs_max: usize,
+    pub(crate) has_legacy: bool,
+}
+
+impl Version {
+    /// Returns the position of the partition that contains `key`.
+    pub(super) fn position_of(&self, key: &[u8]) -> usize {
+        self.partitions
+            .partition_point(|partition| partition.keys.start <= key)
+            - 1
+    }
+
+    pub(crate) fn partition_of(&self, key: &[u8]) -> &Arc<Partition> {
+        &self.partitions[self.position_of(key)]
+    }
+
+    /// Returns the positions of the partitions that overlap `range`.
+    pub(super) fn partitions_in(&self, range: &KeyRange) -> Range<usize> {
+        if range.is_empty() {
+            return 0..0;
+        }
+        let end = self
+            .partitions
+            .partition_point(|partition| partition.keys.start < range.end);
+        self.position_of(&range.start)..end
+    }
+
+    /// Returns the rows of format 2 if they may include `key`.
+    pub(crate) fn legacy_of(&self, key: &[u8]) -> Option<&Arc<Legacy>> {
+        self.legacy.as_ref().filter(|legacy| legacy.start <= key)
+    }
+
+    /// Returns a version with only the parts that overlap `ranges`. A long-lived reader holds it, so that the other
+    /// extents can be deleted meanwhile.
+    pub(crate) fn restricted_to(&self, ranges: &[KeyRange]) -> Version {
+        let restrict = |partition: &Arc<Partition>| {
+            let ranges: Vec<KeyRange> = ranges
+                .iter()
+                .filter_map(|range| range.overlap(&partition.keys))
+                .collect();
+            let is_needed = |part: &&Part| ranges.iter().any(|range| range.overlap(&part.keys).is_some());
+            let runs = partition.runs.iter().filter(|_| !ranges.is_empty());
+            let runs = runs.map(|run| Run::new(run.parts.iter().filter(is_needed).cloned().collect()));
+            let runs = runs.filter(|run| !run.parts.is_empty()).collect();
+            Arc::new(Partition {
+                keys: partition.keys.clone(),
+                runs,
+                garbage: 0,
+            })
+        };
+        let needs_legacy = |legacy: &Arc<Legacy>| ranges.iter().any(|range| range.end > legacy.start);
+        Version {
+            partitions: self.partitions.iter().map(restrict).collect(),
+            legacy: self.legacy.clone().filter(needs_legacy),
+        }
+    }
+
+    /// Returns an estimate of the rows in all runs, including tombstones and hidden rows.
+    pub(crate) fn stored_rows(&self) -> u64 {
+        let parts = self
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.runs)
+            .flat_map(|run| &run.parts);
+        parts
+            .map(|part| part.extent.rows * part.bytes / part.extent.bytes())
+            .sum()
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        let runs = self.partitions.iter().flat_map(|partition| &partition.runs);
+        Shape {
+            bytes: runs.clone().map(|run| run.bytes).sum(),
+            partitions: self.partitions.len() as u64,
+            parts: runs.map(|run| run.parts.len() as u64).sum(),
+            runs_max: self
+                .partitions
+                .iter()
+                .map(|partition| partition.runs.len())
+                .max()
+                .unwrap_or(0),
+            has_legacy: self.legacy.is_some(),
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Encodes rows that arrive in key order as extents and large values. It does no I/O: the caller takes batches of
+//! finished objects and writes each in one transaction.
+
+use super::block::{BlockBuilder, Large, Value, checksum};
+use super::extent::{Extent, Object};
+use super::filter::{Filter, hash_of};
+use super::geometry::Geometry;
+use super::index::Summary;
+use super::objects::{Runs, page_key};
+use super::range::{KeyRange, key_after, shared_bytes};
+use crate::codec::Malformed;
+use crate::limits::PAGE_BYTES;
+use crate::tables::{Broken, OBJECTS, PAGES, seal};
+use redb::WriteTransaction;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+/// An extent that no version names yet.
+#[derive(Debug)]
+pub(crate) struct NewExtent {
+    pub(crate) extent: Arc<Extent>,
+    /// An estimate of the garbage that its rows cause.
+    pub(crate) garbage: u64,
+}
+
+/// Finished objects that are not written yet.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    objects: Vec<Unwritten>,
+    pub(crate) bytes: u64,
+}
+
+#[derive(Debug)]
+struct Unwritten {
+    id: u64,
+    page_bytes: usize,
+    row: Vec<u8>,
+    content: Vec<u8>,
+}
+
+impl Batch {
+    fn push(&mut self, object: &Object, row: Vec<u8>, content: Vec<u8>) {
+        self.bytes += content.len() as u64;
+        self.objects.push(Unwritten {
+            id: object.id,
+            page_bytes: object.page_bytes,
+            row,
+            content,
+        });
+    }
+
+    /// Returns an upper bound of the disk space that the batch takes. redb rounds a leaf up to a power of two.
+    pub(crate) fn space_bound(&self) -> u64 {
+        let padding = self
+            .objects
+            .iter()
+            .map(|object| 2 * object.row.len() as u64 + 3 * PAGE_BYTES);
+        self.bytes + self.bytes / 32 + padding.sum::<u64>()
+    }
+
+    pub(crate) fn write(&self, transaction: &WriteTransaction) -> Result<(), Broken> {
+        let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
+        for object in &self.objects {
+            let key = object.id.to_be_bytes();
+            objects.insert(&key, seal(&key, &object.row).as_slice())?;
+            for (number, page) in object.content.chunks(object.page_bytes).enumerate() {
+                pages.insert(&page_key(object.id, number), page)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The extent that is being filled.
+#[derive(Debug, Default)]
+struct OpenExtent {
+    id: u64,
+    first_key: Vec<u8>,
+    content: Vec<u8>,
+    /// The separator and the length of each block.
+    blocks: Vec<(Vec<u8>, usize)>,
+    hashes: Vec<u64>,
+    large: Vec<Arc<Object>>,
+    large_bytes: u64,
+    garbage: i64,
+}
+
+pub(crate) struct RunWriter<'r> {
+    runs: &'r Runs,
+    geometry: Geometry,
+    block: BlockBuilder,
+    open: OpenExtent,
+    batch: Batch,
+    finished: Vec<NewExtent>,
+    written_bytes: u64,
+}
+
+impl<'r> RunWriter<'r> {
+    pub(crate) fn new(runs: &'r Runs, geometry: Geometry) -> RunWriter<'r> {
+        RunWriter {
+            runs,
+            geometry,
+            block: BlockBuilder::default(),
+            open: OpenExtent::default(),
+            batch: Batch::default(),
+            finished: Vec::new(),
+            written_bytes: 0,
+        }
+    }
+
+    /// Adds a row. A value that is too long for a row gets an object of its own. A [`Value::Large`] keeps its object,
+    /// which `source` must name.
+    pub(crate) fn push(
+        &mut self,
+        key: &[u8],
+        value: Value<'_>,
+        source: Option<&Extent>,
+    ) -> Result<(), Malformed> {
+        // A huge value gets an extent to itself, so that its neighbours cannot keep it from being deleted.
+        if self.open_bytes() + value.length() > self.geometry.extent_bytes {
+            self.end_extent();
+        }
+        if self.open.hashes.is_empty() {
+            self.open.id = self.new_id();
+            self.open.first_key = key.to_vec();
+            self.open
+                .content
+                .reserve(self.geometry.extent_bytes as usize / 16 * 17);
+        }
+        if self.block.decoded_bytes() == 0 {
+            let length = if self.open.blocks.is_empty() {
+                0
+            } else {
+                shared_bytes(self.block.last_key(), key) + 1
+            };
+            self.open.blocks.push((key[..length].to_vec(), 0));
+        }
+        let value = match value {
+            Value::Inline(bytes) if self.geometry.inline_bytes(bytes.len()) < bytes.len() => {
+                self.set_apart(bytes)
+            }
+            Value::Large(large) => {
+                let source = source.expect("only extents name large values");
+                self.hold(Arc::clone(source.large_value(large.id)?));
+                value
+            }
+            _ => value,
+        };
+        self.open.hashes.push(hash_of(key));
+        self.block.push(key, value);
+        if self.block.decoded_bytes() >= self.geometry.block_bytes() {
+            self.end_block();
+        }
+        Ok(())
+    }
+
+    /// Adds to the estimate of the garbage that the rows of the open extent cause.
+    pub(crate) fn add_garbage(&mut self, bytes: i64) {
+        self.open.garbage += bytes;
+    }
+
+    /// Returns the bytes of all objects that this writer has created so far.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
+    /// Takes the finished objects, if they fill a transaction.
+    pub(crate) fn take_full_batch(&mut self) -> Option<Batch> {
+        (self.batch.bytes >= self.geometry.batch_bytes()).then(|| std::mem::take(&mut self.batch))
+    }
+
+    /// Returns all extents in key order, and the last batch.
+    pub(crate) fn finish(mut self) -> (Vec<NewExtent>, Batch) {
+        self.end_extent();
+        (self.finished, self.batch)
+    }
+
+    /// Closes the open extent, so that the next row begins another one.
+    pub(crate) fn end_extent(&mut self) {
+        if self.open.hashes.is_empty() {
+            return;
+        }
+        self.end_block();
+        let OpenExtent {
+            id,
+            first_key,
+            mut content,
+            blocks,
+            hashes,
+            mut large,
+            garbage,
+            ..
+        } = std::mem::take(&mut self.open);
+        let keys = KeyRange::new(first_key, key_after(self.block.last_key()));
+        let summary_at = content.len();
+        Summary::append(id, &keys, &blocks, &Filter::of(&hashes), &mut content);
+        let summary = Summary::decode(id, &keys, summary_at, &content[summary_at..]);
+        large.sort_by_key(|value| value.id);
+        let object = self.new_object(id, &content);
+        let extent = Extent {
+            object,
+            keys,
+            rows: hashes.len() as u64,
+            summary_at,
+            large,
+            summary: OnceLock::new(),
+        };
+        extent.keep_summary(summary.expect("it was just encoded"));
+        self.batch.push(&extent.object, extent.encode(), content);
+        self.finished.push(NewExtent {
+            extent: Arc::new(extent),
+            garbage: garbage.max(0).cast_unsigned(),
+        });
+    }
+
+    fn end_block(&mut self) {
+        if self.block.decoded_bytes() > 0 {
+            let before = self.open.content.len();
+            self.block.finish(self.open.id, &mut self.open.content);
+            let (_, length) = self.open.blocks.last_mut().expect("the block has begun");
+            *length = self.open.content.len() - before;
+        }
+    }
+
+    fn set_apart<'v>(&mut self, value: &'v [u8]) -> Value<'v> {
+        let (head, rest) = value.split_at(self.geometry.inline_bytes(value.len()));
+        let id = self.new_id();
+        let object = self.new_object(id, rest);
+        self.batch.push(&object, object.encode(), rest.to_vec());
+        self.hold(Arc::new(object));
+        Value::Large(Large {
+            id,
+            bytes: rest.len() as u64,
+            checksum: checksum(id, 0, rest),
+            head,
+        })
+    }
+
+    fn hold(&mut self, value: Arc<Object>) {
+        self.open.large_bytes += value.bytes;
+        self.open.large.push(value);
+    }
+
+    fn open_bytes(&self) -> u64 {
+        (self.open.content.len() + self.block.decoded_bytes()) as u64 + self.open.large_bytes
+    }
+
+    fn new_id(&self) -> u64 {
+        self.runs.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn new_object(&mut self, id: u64, content: &[u8]) -> Object {
+        self.written_bytes += content.len() as u64;
+        Object::new(
+            id,
+            content.len() as u64,
+            self.geometry.page_bytes(),
+            &self.runs.ledger,
+        )
+    }
+}

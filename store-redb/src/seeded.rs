@@ -1,0 +1,48 @@
+//! Bugs in flushes, merges and sweeps, each seeded as one line behind a switch. They prove that the crash proof and the
+//! simulator can fail. Without the feature `testing`, no switch is ever on and the lines compile to nothing.
+
+/// A bug that can be switched on for one thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(unreachable_pub)] // It is exported only with the feature `testing`.
+#[non_exhaustive]
+pub enum RunBug {
+    /// A version is published although some of its extents were not written.
+    PublishesUnwritten,
+    /// A merge drops tombstones whose keys are still in older runs.
+    DropsTombstones,
+    /// The inputs of a merge are deleted although a snapshot or a neighbouring partition still uses them.
+    DeletesPinned,
+    /// The sweep takes some pages for free that are in use.
+    PunchesLivePages,
+    /// The conversion of format 2 deletes rows that it has not moved.
+    ConversionSkipsRows,
+}
+
+#[cfg(not(any(test, feature = "testing")))]
+pub(crate) const fn is_on(_: RunBug) -> bool {
+    false
+}
+
+#[cfg(any(test, feature = "testing"))]
+thread_local! {
+    static ON: std::cell::Cell<Option<RunBug>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub(crate) fn is_on(bug: RunBug) -> bool {
+    ON.get() == Some(bug)
+}
+
+/// Runs `test` on this thread with the bug switched on, and returns its result.
+#[cfg(any(test, feature = "testing"))]
+pub fn with_run_bug<T>(bug: RunBug, test: impl FnOnce() -> T) -> T {
+    struct Reset;
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            ON.set(None);
+        }
+    }
+    ON.set(Some(bug));
+    let _reset = Reset;
+    test()
+}

@@ -1,0 +1,93 @@
+//! The system calls that only Linux has, with fallbacks for other systems. Every caller copes with `Unsupported`.
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::{allocate, drop_from_cache, lower_priority, open_direct, punch_hole, write_durably};
+#[cfg(not(target_os = "linux"))]
+pub(crate) use portable::{
+    allocate, drop_from_cache, lower_priority, open_direct, punch_hole, write_durably,
+};
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, fadvise, fallocate, fcntl_getfl, open};
+    use rustix::io::{ReadWriteFlags, pwritev2};
+    use std::fs::File;
+    use std::io::{self, IoSlice};
+    use std::num::NonZeroU64;
+    use std::ops::Range;
+    use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+    /// Writes some of `data` durably, and returns how much.
+    pub(crate) fn write_durably(file: impl AsFd, data: &[u8], offset: u64) -> rustix::io::Result<usize> {
+        pwritev2(file, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC)
+    }
+
+    /// Opens the file once more, bypassing the page cache.
+    pub(crate) fn open_direct(file: &File) -> Option<OwnedFd> {
+        let flags = (fcntl_getfl(file).ok()? & OFlags::RWMODE) | OFlags::DIRECT | OFlags::CLOEXEC;
+        open(
+            format!("/proc/self/fd/{}", file.as_raw_fd()),
+            flags,
+            Mode::empty(),
+        )
+        .ok()
+    }
+
+    pub(crate) fn allocate(file: &File, range: Range<u64>) -> io::Result<()> {
+        Ok(fallocate(
+            file,
+            FallocateFlags::empty(),
+            range.start,
+            range.end.saturating_sub(range.start),
+        )?)
+    }
+
+    pub(crate) fn punch_hole(file: &File, range: Range<u64>) -> io::Result<()> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(fallocate(file, flags, range.start, range.end - range.start)?)
+    }
+
+    /// This is only a hint, so an error is ignored.
+    pub(crate) fn drop_from_cache(file: &File, range: Range<u64>) {
+        let length = NonZeroU64::new(range.end.saturating_sub(range.start));
+        let _ = fadvise(file, range.start, length, Advice::DontNeed);
+    }
+
+    /// Lowers the priority of this thread, if that is allowed.
+    pub(crate) fn lower_priority(niceness: i32) {
+        let _ = rustix::process::nice(niceness);
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod portable {
+    use std::fs::File;
+    use std::io;
+    use std::ops::Range;
+    use std::os::fd::{AsFd, OwnedFd};
+
+    pub(crate) fn write_durably(_: impl AsFd, _: &[u8], _: u64) -> rustix::io::Result<usize> {
+        Err(rustix::io::Errno::NOSYS)
+    }
+
+    pub(crate) fn open_direct(_: &File) -> Option<OwnedFd> {
+        None
+    }
+
+    /// On macOS, `fallocate` reserves space behind the end of the file, which would grow at every start.
+    pub(crate) fn allocate(_: &File, _: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn punch_hole(_: &File, _: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn drop_from_cache(_: &File, _: Range<u64>) {}
+
+    /// Outside Linux, `nice` would lower the priority of the whole process.
+    pub(crate) fn lower_priority(_: i32) {}
+}
