@@ -14,11 +14,12 @@ use crate::stages::WriteTrace;
 use crate::view::View;
 use batch::Batch;
 use bytes::Bytes;
+use cached::CachedRows;
 use loads::Counted;
 use multiraft::host::HostClock;
 use multiraft::{
-    Clock, CutId, Entry, EntryId, GroupId, Instant, NodeId, Payload, Queried, ReplicaId, RestoredGroup,
-    SplitChild, Stamp, StateMachine,
+    Clock, CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReplicaId,
+    RestoredGroup, SplitChild, Stamp, StateMachine,
 };
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -30,6 +31,9 @@ mod audits;
 #[cfg(test)]
 mod audits_tests;
 mod batch;
+mod cached;
+#[cfg(test)]
+mod cached_tests;
 mod clock_repairs;
 mod loads;
 mod merges;
@@ -252,6 +256,15 @@ impl StateMachine for Machine {
         self.apply_stamped(group, entries, answers);
     }
 
+    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
+        let Some(local) = self.groups.get(&group).filter(|_| self.state.may_miss()) else {
+            return Ok(());
+        };
+        let rows = CachedRows::new(&self.state, group);
+        local.prefetch(&rows, entries);
+        rows.finish()
+    }
+
     fn split_off(&mut self) -> Vec<SplitChild> {
         std::mem::take(&mut self.born)
     }
@@ -267,16 +280,24 @@ impl StateMachine for Machine {
             .get(&group)
             .expect("groups are opened before they are read");
         local.load.read(query);
-        let rows = Rows {
-            state: &mut self.state,
-            group,
-        };
-        if is_merge(query) && group != GroupId::META {
-            return Queried::Answer(local.export(&rows, query));
-        } else if local.frozen.is_some() || local.repairs.is_unfinished() {
-            return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
-        }
-        batch::evaluate(group, &rows, query, local.repairs.time(stamp), local.range.span())
+        let state = &mut self.state;
+        local.evaluate(&Rows { state, group }, query, stamp)
+    }
+
+    fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
+        let local = self
+            .groups
+            .get(&group)
+            .expect("groups are opened before they are read");
+        let rows = CachedRows::new(&self.state, group);
+        let queried = local.evaluate(&rows, query, stamp);
+        rows.finish()?;
+        local.load.read(query);
+        Ok(queried)
+    }
+
+    fn loaded(&mut self) -> LoadId {
+        self.state.loaded()
     }
 
     fn clock(&self, group: GroupId) -> Stamp {
@@ -422,6 +443,17 @@ impl StateMachine for Machine {
 }
 
 impl Local {
+    /// Evaluates a query. It has no side effects, because `rows` may lack some rows and the result is then discarded.
+    fn evaluate(&self, rows: &impl kv::State, query: &[u8], stamp: Stamp) -> Queried {
+        let group = self.range.group;
+        if is_merge(query) && group != GroupId::META {
+            return Queried::Answer(self.export(rows, query));
+        } else if self.frozen.is_some() || self.repairs.is_unfinished() {
+            return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
+        }
+        batch::evaluate(group, rows, query, self.repairs.time(stamp), self.range.span())
+    }
+
     /// Applies entries that split nothing.
     fn apply(&mut self, state: &mut WorkerState, entries: &[Entry], answers: &mut Vec<Bytes>) {
         if self.frozen.is_some() {
@@ -509,6 +541,11 @@ impl kv::State for Rows<'_> {
 
     fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
         self.state.replace(self.group, key, value)
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        let head = self.state.replace_head(self.group, key, value)?;
+        Some((head.bytes, head.length))
     }
 
     fn delete(&mut self, key: &[u8]) {

@@ -34,6 +34,11 @@ impl Counted {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+
     /// These entries with so many commands, of so many bytes together.
     pub(super) fn wrote(&self, entries: &[Entry], commands: u64, bytes: u64) {
         raise(&self.writes, commands);

@@ -105,7 +105,7 @@ impl Local {
     }
 
     /// The next rows of a frozen range: those of its keys, the answers that are kept for them, and what it decided of neighbours.
-    pub(super) fn export(&self, rows: &Rows<'_>, query: &[u8]) -> Bytes {
+    pub(super) fn export(&self, rows: &impl State, query: &[u8]) -> Bytes {
         let refused = |why| {
             let range = Described(self.range.clone());
             Answer::Refused { why, range }.encode()

@@ -171,7 +171,7 @@ impl MachineHarness for NodeFile {
     }
 }
 
-fn watch() -> Watch {
+pub(super) fn watch() -> Watch {
     let identity = Identity {
         cluster: "test".to_owned(),
         node: 1,

@@ -86,7 +86,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 lifetime,
                 get,
             } => {
-                let found = self.find(key.0);
+                let found = self.find_charged(key.0, *get);
                 let old = found.live.as_ref().map(|old| old.value.clone());
                 let written = self.set(found, value.0, *condition, *lifetime)?;
                 Ok(match (get, old) {
@@ -206,7 +206,11 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         for (_, value) in pairs {
             check_length(value.0.len() as u64, VALUE_BYTES_MAX)?;
         }
-        if absent && pairs.iter().any(|(key, _)| self.find(key.0).live.is_some()) {
+        if absent
+            && pairs
+                .iter()
+                .any(|(key, _)| self.find_charged(key.0, false).live.is_some())
+        {
             return Ok(answer::integer(0));
         }
         for (key, value) in pairs {
@@ -289,7 +293,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         lifetime: Lifetime,
     ) -> Result<Bytes, Failure> {
         check_length(value.map_or(0, <[u8]>::len) as u64, VALUE_BYTES_MAX)?;
-        let found = self.find(key);
+        let found = self.find_charged(key, matches!(expect, Expect::Value(_)));
         let deadline = self.deadline(lifetime, found.deadline())?;
         let holds = match (expect, &found.live) {
             (Expect::Absent, old) => old.is_none(),
@@ -331,7 +335,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         let Some(old) = &found.live else {
             return answer::nil();
         };
-        let target = self.find(to);
+        let target = self.find_charged(to, false);
         if absent && target.live.is_some() {
             return answer::integer(0);
         }
@@ -432,6 +436,16 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Found::new(row, head, self.counters.clock)
     }
 
+    /// Finds a key, and reads its whole value only if it `is_needed`. A transaction is charged for the whole row either way.
+    fn find_charged(&self, key: &[u8], is_needed: bool) -> Found {
+        if is_needed {
+            return self.find(key);
+        }
+        let row = user_row(key);
+        let head = self.state.charged_head(&row);
+        Found::new(row, head, self.counters.clock)
+    }
+
     /// The deadline that a lifetime means now.
     fn deadline(&self, lifetime: Lifetime, old: Option<u64>) -> Result<Option<u64>, Failure> {
         let now = i64::try_from(self.counters.clock).map_err(|_| Failure::InvalidLifetime)?;
@@ -467,8 +481,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         let record = Record::encode(self.counters.version, None, &[value]);
         let row = user_row(key);
         self.count(&row, record.len());
-        if let Some(old) = self.state.replace(&row, record) {
-            let old = Found::new(row, Some(whole(old)), self.counters.clock);
+        if let Some(old) = self.state.replace_head(&row, record) {
+            let old = Found::new(row, Some(old), self.counters.clock);
             self.retire(&old, None);
         }
     }

@@ -150,6 +150,15 @@ impl Repairs {
         Some(Stamp(clock))
     }
 
+    /// Reads the rows that the next step of a repair will examine, so that they are loaded from the disk.
+    pub(crate) fn prefetch<S: State + ?Sized>(&self, state: &S, span: Span<'_>) {
+        let from = self
+            .unfinished
+            .as_ref()
+            .map_or(span.start, |unfinished| &unfinished.next_key);
+        super::prefetch::heads(state, Span { start: from, ..span }, STEP_KEYS_MAX + 1, |_, _| {});
+    }
+
     /// Moves the deadlines of the next keys, and finishes the repair after the last key.
     pub fn step<S: State + ?Sized>(&mut self, state: &mut S, span: Span<'_>) {
         let Some(unfinished) = self.unfinished.take() else {

@@ -109,6 +109,16 @@ impl State for Draft<'_> {
             None => self.below.head(key),
         }
     }
+
+    fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        self.head(key).inspect(|(_, length)| self.touch(*length))
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        let old = self.charged_head(key);
+        self.put(Bytes::copy_from_slice(key), value);
+        old
+    }
 }
 
 /// So that a draft can lie over any state, whatever its type.
@@ -135,6 +145,14 @@ impl<S: State + ?Sized> State for &mut S {
 
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         (**self).head(key)
+    }
+
+    fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        (**self).charged_head(key)
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        (**self).replace_head(key, value)
     }
 
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
@@ -169,6 +187,18 @@ mod tests {
             },
         );
         seen
+    }
+
+    #[test]
+    fn a_charged_head_counts_as_much_as_the_whole_row() {
+        let mut rows = Rows::from([(row(1), vec![0; 5000].into())]);
+        let mut draft = Draft::over(&mut rows);
+        draft.head(&row(1));
+        assert_eq!(draft.touched(), 0);
+        draft.charged_head(&row(1));
+        assert_eq!(draft.touched(), 5000);
+        draft.replace_head(&row(1), row(2));
+        assert_eq!(draft.touched(), 10_001);
     }
 
     proptest! {

@@ -21,13 +21,13 @@ use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 
 /// First byte of the rows of answers: right behind those of user keys.
-const ANSWER: u8 = 0x11;
+pub(super) const ANSWER: u8 = 0x11;
 /// No answer has this row or one behind it.
-const BEHIND: &[u8] = &[ANSWER + 1];
+pub(super) const BEHIND: &[u8] = &[ANSWER + 1];
 /// In front of an answer stands when it expires.
 const EXPIRES_BYTES: usize = 8;
 /// Where sweeping goes on, among the rows that a group keeps for itself.
-const SWEPT: &[u8] = &[0x00, 0x03];
+pub(super) const SWEPT: &[u8] = &[0x00, 0x03];
 
 /// Which command of whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +71,7 @@ fn answers_of(key: &[u8], more_bytes: usize) -> BytesMut {
     row
 }
 
-fn answer_row(key: &[u8], mark: &Mark) -> Bytes {
+pub(super) fn answer_row(key: &[u8], mark: &Mark) -> Bytes {
     const MARK_BYTES: usize = 2 + 16 + 8;
     let mut row = answers_of(key, MARK_BYTES);
     row.put_slice(&[0, 1]); // less than any escaped zero, and than any other byte

@@ -34,6 +34,17 @@ pub trait State {
         self.get(key).map(|row| (row.clone(), row.len()))
     }
 
+    /// Returns what `head` does, but counts as a read of the whole row against the limit of a transaction. Commands that
+    /// used to read the whole row use this, because their outcome must not change.
+    fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        self.head(key)
+    }
+
+    /// Writes a row, and returns what `charged_head` would have returned before.
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        self.replace(key, value).map(|row| (row.clone(), row.len()))
+    }
+
     /// As `scan`, with the beginnings of rows.
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
         self.scan(start, end, &mut |key, row| visit(key, row, row.len()));
@@ -110,7 +121,7 @@ pub fn outlook<S: State + ?Sized>(state: &S) -> Outlook {
 }
 
 /// First byte of user keys' rows.
-const USER: u8 = 0x10;
+pub(super) const USER: u8 = 0x10;
 /// First byte of the index of deadlines: then the deadline, big-endian, then the user key.
 const DEADLINE: u8 = 0x01;
 /// The row of the group's clock and counters.

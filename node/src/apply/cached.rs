@@ -1,0 +1,162 @@
+//! Reads that never wait for the disk, for `StateMachine::prepare` and `StateMachine::try_query`.
+//!
+//! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
+//! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
+
+use super::{Local, borders, is_of_the_range};
+use crate::audit::Step;
+use crate::kv::State;
+use crate::kv::clock_repair::Repair;
+use crate::kv::prefetch::Prefetch;
+use crate::kv::state::{Visit, VisitHeads};
+use bytes::Bytes;
+use multiraft::{Entry, GroupId, LoadId, Payload};
+use std::cell::Cell;
+use std::ops::{Bound, ControlFlow};
+use store_redb::WorkerState;
+
+/// The bytes of large values that one pass loads. A reader's own limit does not hold, because missing rows seem to be empty.
+const LARGE_BYTES_MAX: usize = 16 << 20;
+
+/// The bytes of the meta group's rows that are loaded before its entries are applied.
+const META_BYTES_MAX: usize = 1 << 20;
+
+/// The first key behind the rows that a group keeps for itself, such as its counters and the state of a merge.
+const OWN_ROWS_END: &[u8] = &[0x01];
+
+const READ_ONLY: &str = "cached rows are only read";
+
+/// The rows of one group that are in memory.
+pub(super) struct CachedRows<'s> {
+    state: &'s WorkerState,
+    group: GroupId,
+    /// The last load that was queued.
+    missed: Cell<Option<LoadId>>,
+    /// The bytes of large values that were read since the first miss.
+    large_bytes: Cell<usize>,
+}
+
+impl<'s> CachedRows<'s> {
+    pub(super) fn new(state: &'s WorkerState, group: GroupId) -> Self {
+        CachedRows {
+            state,
+            group,
+            missed: Cell::new(None),
+            large_bytes: Cell::new(0),
+        }
+    }
+
+    /// Returns the last load that the reads have queued, if any, as the error.
+    pub(super) fn finish(self) -> Result<(), LoadId> {
+        self.missed.get().map_or(Ok(()), Err)
+    }
+
+    fn or_absent<T: Default>(&self, read: Result<T, LoadId>) -> T {
+        read.unwrap_or_else(|load| {
+            self.missed.set(self.missed.get().max(Some(load)));
+            T::default()
+        })
+    }
+
+    /// Reads the rows from `start` to `end`, up to the first one beyond `bytes`.
+    fn prefetch(&self, start: &[u8], end: Option<&[u8]>, bytes: usize) {
+        let mut passed = 0;
+        self.or_absent(self.state.try_scan(self.group, start, end, &mut |key, value| {
+            if passed > bytes {
+                return ControlFlow::Break(());
+            }
+            passed += key.len() + value.len();
+            ControlFlow::Continue(())
+        }));
+    }
+}
+
+impl State for CachedRows<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        if self.missed.get().is_some() {
+            // The head shows how large the value is before it is loaded.
+            let (head, length) = self.head(key)?;
+            if head.len() == length {
+                return Some(head);
+            }
+            if self.large_bytes.replace(self.large_bytes.get() + length) >= LARGE_BYTES_MAX {
+                return None;
+            }
+        }
+        self.or_absent(self.state.try_get(self.group, key))
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        let head = self.or_absent(self.state.try_head(self.group, key))?;
+        Some((head.bytes, head.length))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        self.or_absent(self.state.try_scan(self.group, &start, end.as_deref(), visit));
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], head: &store_redb::Head| visit(key, &head.bytes, head.length);
+        self.or_absent(
+            self.state
+                .try_scan_heads(self.group, &start, end.as_deref(), visit),
+        );
+    }
+
+    fn put(&mut self, _key: Bytes, _value: Bytes) {
+        unreachable!("{READ_ONLY}");
+    }
+
+    fn replace(&mut self, _key: &[u8], _value: Bytes) -> Option<Bytes> {
+        unreachable!("{READ_ONLY}");
+    }
+
+    fn delete(&mut self, _key: &[u8]) {
+        unreachable!("{READ_ONLY}");
+    }
+}
+
+impl Local {
+    /// Reads the rows that applying `entries` will read.
+    pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry]) {
+        if self.range.group == GroupId::META {
+            // Which rows a command reads depends on other rows, and the group is small.
+            return rows.prefetch(&[], None, META_BYTES_MAX);
+        }
+        let span = self.range.span();
+        let mut keys = Prefetch::begin(rows, span);
+        let (mut reads_own_rows, mut repairs) = (false, self.repairs.is_unfinished());
+        let serves = self.frozen.is_none() && !repairs;
+        for entry in entries {
+            let (Payload::Command(stamp, _) | Payload::Noop(stamp)) = entry.payload else {
+                continue;
+            };
+            keys.stamp(self.repairs.time(stamp));
+            let Payload::Command(_, payload) = &entry.payload else {
+                continue;
+            };
+            if is_of_the_range(entry) {
+                reads_own_rows = true;
+                if let Some(Step::Sum { from, bytes, .. }) = Step::decode(payload) {
+                    rows.prefetch(from.0, None, bytes as usize);
+                }
+            } else if Repair::decode(payload).is_some() {
+                (reads_own_rows, repairs) = (true, true);
+            } else if serves {
+                keys.command(payload);
+            }
+        }
+        if serves {
+            keys.finish();
+        }
+        if reads_own_rows {
+            rows.prefetch(&[], Some(OWN_ROWS_END), usize::MAX);
+        }
+        if repairs {
+            self.repairs.prefetch(rows, span);
+        }
+    }
+}
