@@ -173,12 +173,14 @@ impl Engine {
             // If the entries that peers still need do not fit into the cold table, they stay in the ring.
             let holds_tail = index.spill_bound() > spare;
             self.space.is_blocked.fetch_or(holds_tail, Ordering::Relaxed);
+            self.space.holds_tail.store(holds_tail, Ordering::Relaxed);
             index.plan(holds_tail.then_some(tail))
         };
         self.log_bytes_since_cut.store(0, Ordering::Relaxed);
         if !self.store(&plan, &extents) {
             return false;
         }
+        self.space.is_settled.store(false, Ordering::Relaxed);
         self.advance_tail(&plan);
         self.wake_upkeep();
         for (worker, rows) in rows.into_iter().enumerate() {

@@ -33,7 +33,7 @@ impl Engine {
             // Two workers can share a slot, but never a key.
             rows.sort_by_key(|(slot, key, _)| (*slot, *key));
         }
-        let (extents, bytes) = self.write_rows(rows, self.commit_reserve())?;
+        let (extents, bytes) = self.write_rows(rows, self.commit_reserve(), false)?;
         self.counters.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }
@@ -53,21 +53,29 @@ impl Engine {
         let rows = sorted
             .into_iter()
             .map(|((slot, key), value)| (slot, key, Some(value)));
-        let (extents, bytes) = self.write_rows(rows, self.needed())?;
+        let (extents, bytes) = self.write_rows(rows, self.needed_beside_snapshot(), true)?;
         self.counters.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }
 
     /// Writes rows that are in key order. Returns their extents, and the number of bytes that were written.
+    ///
+    /// If an extent held rows of two snapshots, it would overlap the next pieces of both, and each commit would add a run.
+    /// `separates_slots` prevents that. A checkpoint may hold thousands of slots, so it does not use it.
     fn write_rows<'a>(
         &self,
         rows: impl IntoIterator<Item = Row<'a>>,
         keep_free: u64,
+        separates_slots: bool,
     ) -> Result<(Vec<NewExtent>, u64), WriteError> {
         let version: Arc<Version> = Arc::clone(&self.runs.view()?.version);
         let mut writer = RunWriter::new(&self.runs, self.geometry());
         let (mut partition, mut key) = (&version.partitions[0], Vec::new());
+        let mut last_slot = None;
         for (slot, user_key, value) in rows {
+            if last_slot.replace(slot) != Some(slot) && separates_slots {
+                writer.end_extent();
+            }
             slot.put_key(user_key, &mut key);
             if partition.keys.end <= key {
                 writer.end_extent();

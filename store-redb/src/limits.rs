@@ -163,6 +163,9 @@ pub(crate) const PAGE_BYTES: u64 = 4096;
 /// What every checkpoint may need besides: rows, the roots of the tables, redb's own tables.
 pub(crate) const NEED_BYTES_FIXED: u64 = 1 << 20;
 
+/// The smallest margin between two levels of disk space. It exceeds what the pages of one commit take.
+pub(crate) const MARGIN_BYTES_MIN: u64 = 256 << 10;
+
 /// How often the disk is asked for its free space.
 pub(crate) const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 

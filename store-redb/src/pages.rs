@@ -234,6 +234,13 @@ impl PageSet {
         }
     }
 
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0
+            .iter()
+            .map(|word| u64::from(word.count_ones()) * PAGE_BYTES)
+            .sum()
+    }
+
     /// Returns the ranges of whole pages within `bytes` that are not in the set.
     pub(crate) fn gaps(&self, bytes: &Range<u64>) -> Vec<Range<u64>> {
         let contains = |page: &u64| {

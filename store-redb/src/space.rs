@@ -11,13 +11,21 @@
 //! The log has its space from the start.
 
 use crate::engine::{Engine, lock};
-use crate::limits::{DELETES_FLUSH_AFTER, NEED_BYTES_FIXED, PAGE_BYTES, RECOUNT_BYTES, SHORT_SHARE};
+use crate::limits::{
+    DELETES_FLUSH_AFTER, MARGIN_BYTES_MIN, MEMTABLE_ENTRY_OVERHEAD, NEED_BYTES_FIXED, PAGE_BYTES,
+    RECOUNT_BYTES, SHORT_SHARE,
+};
 use crate::memory::Size;
 use crate::runs::Geometry;
 use multiraft::{Index, Space};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+/// The bytes that a stored row takes beside its user key and value: three lengths, and its share of the filter.
+const ROW_OVERHEAD: u64 = 16;
+/// The bytes that the smallest extent takes beside its rows: its summary and its row in the table of objects, twice.
+const EXTENT_OVERHEAD: u64 = 512;
 
 /// The space as it was last read. All figures are bytes.
 #[derive(Debug)]
@@ -36,6 +44,12 @@ pub(crate) struct Watch {
     pub(crate) can_punch: AtomicBool,
     /// Set periodically, so that a busy store is swept, too.
     pub(crate) wants_sweep: AtomicBool,
+    /// The free pages that the last sweep found but could not punch, plus `StateFile::written` at that time.
+    unpunched: AtomicU64,
+    /// Set while checkpoints leave the ring's tail, because entries that peers need do not fit into the cold table.
+    pub(crate) holds_tail: AtomicBool,
+    /// Set while the merge thread has nothing to do.
+    pub(crate) is_settled: AtomicBool,
     /// Set if the checkpoint thread has work that waits for space.
     pub(crate) is_blocked: AtomicBool,
     /// The last result of `Engine::disk_space`.
@@ -71,6 +85,9 @@ impl Default for Watch {
             appended: AtomicU64::new(0),
             can_punch: AtomicBool::new(true),
             wants_sweep: AtomicBool::new(false),
+            unpunched: AtomicU64::new(0),
+            holds_tail: AtomicBool::new(false),
+            is_settled: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),
             state: AtomicU8::new(0),
             hurry: Mutex::default(),
@@ -119,12 +136,30 @@ impl Engine {
         self.available()
     }
 
-    /// A file system that cannot punch holes usually has no sparse files either, so redb's free pages can be counted.
+    /// Free pages that cannot be punched count only if the file system could also fill all holes, which redb may use first.
     fn available(&self) -> u64 {
-        match self.space.can_punch.load(Ordering::Relaxed) {
-            true => self.space.free(),
-            false => self.space.free().saturating_add(self.reusable()),
+        let (free, unpunched) = (self.space.free(), self.unpunched());
+        let holes = self.state.bytes().saturating_sub(self.space.used());
+        match unpunched > 0 && free >= holes + self.commit_reserve() {
+            true => free.saturating_add(unpunched),
+            false => free,
         }
+    }
+
+    fn unpunched(&self) -> u64 {
+        self.space
+            .unpunched
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.state.written())
+    }
+
+    /// Records that the file system cannot punch holes. `live` bytes were in use when `written` bytes had been written.
+    pub(crate) fn note_unpunched(&self, live: u64, written: u64) {
+        self.space.can_punch.store(false, Ordering::Relaxed);
+        self.space.unpunched.store(
+            self.space.used().saturating_sub(live) + written,
+            Ordering::Relaxed,
+        );
     }
 
     /// Reads the free space, and reports a change of its level.
@@ -171,7 +206,10 @@ impl Engine {
         let level = levels
             .into_iter()
             .find_map(|(space, need)| Some((space, available.checked_sub(need)?)));
-        let (space, slack) = level.unwrap_or((Space::Gone, 0));
+        let (mut space, slack) = level.unwrap_or((Space::Gone, 0));
+        if self.space.holds_tail.load(Ordering::Relaxed) {
+            space = space.max(Space::Short); // so that the program truncates its logs before the ring is full
+        }
         self.space.state.store(space as u8, Ordering::Relaxed);
         (space, slack)
     }
@@ -189,6 +227,11 @@ impl Engine {
         self.needs().ample
     }
 
+    /// Returns the space that a snapshot must leave free, so that clients can go on writing.
+    pub(crate) fn needed_beside_snapshot(&self) -> u64 {
+        self.needed() + (self.options.memtable_bytes / SHORT_SHARE).max(MARGIN_BYTES_MIN)
+    }
+
     /// Returns the space that must be free for deletes to be accepted.
     pub(crate) fn needed_for_deletes(&self) -> u64 {
         self.needs().low
@@ -199,10 +242,16 @@ impl Engine {
         let flush = self.flush_need();
         // A small store cannot need more for a merge than it holds.
         let stored = self.runs.shape().bytes.max(self.space.used());
-        let low = flush + self.commit_reserve() + self.geometry().merge_reserve().min(2 * (stored + flush));
+        let geometry = self.geometry();
+        let reserve = flush + self.commit_reserve() + geometry.merge_reserve().min(2 * (stored + flush));
         // The last entry of a turn may exceed the turn's room.
         let entry = (self.record_bytes_max() as u64).min(memtable / 4);
-        let short = low + memtable / SHORT_SHARE + entry / 2;
+        let short = reserve + (memtable / SHORT_SHARE).max(MARGIN_BYTES_MIN) + entry / 2;
+        // If merges have nothing left to free, only more deletes can help. They may then use the reserve, but for one step.
+        let low = match self.space.is_settled.load(Ordering::Relaxed) {
+            true => reserve.min(flush + self.commit_reserve() + 2 * geometry.step_bytes()),
+            false => reserve,
+        };
         Needs {
             low,
             short,
@@ -220,7 +269,12 @@ impl Engine {
     /// A key is stored in its row and may be repeated in the index. Each partition gets an extent with a partly filled page.
     fn flush_bound(&self, size: Size) -> u64 {
         let extents = self.runs.shape().partitions.min(size.entries);
-        (size.bytes + size.key_bytes) / 8 * 9 + extents * 4 * PAGE_BYTES
+        let rows = size
+            .bytes
+            .saturating_sub(size.entries * (MEMTABLE_ENTRY_OVERHEAD - ROW_OVERHEAD));
+        // Small extents share pages, which are at least half full.
+        let padding = (extents * 4 * PAGE_BYTES).min(rows + 2 * size.key_bytes + extents * EXTENT_OVERHEAD);
+        (rows + size.key_bytes) / 8 * 9 + padding
     }
 
     /// Returns the space for a few durable commits. Each writes redb's allocator state, and may write every partition.
@@ -275,15 +329,20 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if flushing memtables of this `size` fits. If it does not, snapshots that are being sent are aborted,
-    /// because they may pin extents that merges have replaced.
+    /// Returns `true` if flushing memtables of this `size` is worth a try. The bound ignores compression and dropped
+    /// tombstones, and every batch checks the space again. If the bound does not fit, snapshots that are being sent are
+    /// aborted, because they may pin extents that merges have replaced.
     pub(crate) fn may_flush(&self, size: Size) -> bool {
-        let fits = self.read_free_space() >= self.flush_bound(size) + self.commit_reserve();
-        if !fits {
+        let (spare, bound) = (
+            self.read_free_space().checked_sub(self.commit_reserve()),
+            self.flush_bound(size),
+        );
+        if spare < Some(bound) {
             self.abort_snapshots(Duration::ZERO);
-            self.space.is_blocked.store(true, Ordering::Relaxed);
         }
-        fits
+        let may_fit = spare >= Some(bound / 4);
+        self.space.is_blocked.fetch_or(!may_fit, Ordering::Relaxed);
+        may_fit
     }
 
     /// Returns `true` if one step of a merge fits beside the next flush.
@@ -304,11 +363,13 @@ impl Engine {
     pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
         let (reusable, geometry) = (self.reusable(), self.geometry());
         let is_wanted = self.space.wants_sweep.swap(false, Ordering::Relaxed) || is_idle;
-        if !self.space.can_punch.load(Ordering::Relaxed) || self.space.freed() == 0 {
+        if self.space.freed() == 0 {
             false
         } else if !self.is_space_ample() {
+            // Every checkpoint frees a little. Sweeping after each would leave no time for merges.
             self.abort_overdue_snapshots();
-            true
+            let has_merges = self.may_merge() && !self.space.is_settled.load(Ordering::Relaxed);
+            !has_merges || self.space.freed() >= geometry.batch_bytes()
         } else if self.available() - self.needed().min(self.available()) < 4 * geometry.partition_bytes {
             reusable >= geometry.step_bytes()
         } else {
@@ -327,7 +388,7 @@ impl Engine {
         } else {
             // Two more checkpoints release the log, and remove truncated entries from the cold table.
             hurry.settled = if size.bytes > 0 { 0 } else { hurry.settled + 1 };
-            hurry.settled <= 2
+            hurry.settled <= 2 || self.space.holds_tail.load(Ordering::Relaxed)
         };
         if is_due {
             hurry.deletes_since = None;

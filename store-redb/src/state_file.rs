@@ -80,6 +80,11 @@ impl StateFile {
         self.length.load(Ordering::Acquire)
     }
 
+    /// Returns the bytes that transactions have written since the file was opened.
+    pub(crate) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
     /// Space on the medium.
     pub(crate) fn space(&self) -> io::Result<DiskSpace> {
         self.disk.space()

@@ -41,7 +41,7 @@ impl Engine {
         if !self.wait_for_old_readers() {
             return Ok(false);
         }
-        let freed = self.space.freed();
+        let (freed, written) = (self.space.freed(), self.state.written());
         let (header, length) = (self.state.head().bytes, self.state.bytes());
         let commit = Commit::decode(&header.ok_or(Malformed("redb's header was not written"))?)?;
         let pinned = self.runs.view()?;
@@ -49,6 +49,7 @@ impl Engine {
         drop(writer);
         commit.collect_pages::<Broken>(commit.tables, length, &read, &mut live)?;
         drop(pinned);
+        self.read_free_space();
         let used = self.space.used();
         for mut range in commit.pages_not_in(&live, length) {
             if seeded::is_on(RunBug::PunchesLivePages) {
@@ -64,7 +65,8 @@ impl Engine {
                 {
                     Ok(()) => {}
                     Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {
-                        self.space.can_punch.store(false, Ordering::Relaxed);
+                        self.note_unpunched(live.bytes(), written);
+                        self.space.note_returned(freed);
                         return Ok(true);
                     }
                     // Nothing is lost if a free page keeps its blocks. The next sweep tries again.

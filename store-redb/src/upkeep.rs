@@ -27,6 +27,8 @@ pub(crate) struct Upkeep {
     is_woken: bool,
     /// Ranges of keys that no group maps, and that may still hold rows.
     unmapped: Vec<KeyRange>,
+    /// Such ranges that must be looked at again, because the conversion of format 2 has not passed them.
+    unconverted: Vec<KeyRange>,
     /// A key near which a scan passed many dead rows.
     littered: Option<Bytes>,
     /// The time before which no such merge begins.
@@ -70,11 +72,13 @@ impl Engine {
 
     /// Takes one step. Returns `false` if there is nothing to do, or no disk space to do it.
     pub(crate) fn tidy_once(&self, is_idle: bool) -> bool {
-        let is_done = self.stage_once() || {
-            let result = self.tidy(is_idle);
-            self.outcome("merge or delete stored rows", result)
-                .unwrap_or(false)
-        };
+        // Both get a turn, so that a stream of snapshots cannot starve the rest.
+        let has_staged = self.stage_once();
+        let result = self.tidy(is_idle);
+        self.space
+            .is_settled
+            .store(matches!(result, Ok(false)), Ordering::Relaxed);
+        let is_done = self.outcome("merge or delete stored rows", result) == Some(true) || has_staged;
         if is_done {
             self.look_at_space();
         }
@@ -115,7 +119,7 @@ impl Engine {
         } else if let Some(choice) = version.next_merge(geometry, eagerness) {
             self.merge(version, choice)?;
         } else {
-            return Ok(false);
+            return Ok(eagerness == Eagerness::Desperate && self.space.freed() > 0 && self.sweep()?);
         }
         Ok(true)
     }
@@ -160,6 +164,7 @@ impl Engine {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn has_unmapped_rows(&self) -> bool {
         let mut ranges = lock(&self.upkeep).unmapped.clone();
+        ranges.extend_from_slice(&lock(&self.upkeep).unconverted);
         ranges.extend(lock(&self.index).lifecycle.dead.iter().map(KeyRange::of));
         let version = Arc::clone(&self.runs.view().expect("the store is open").version);
         ranges
@@ -174,19 +179,20 @@ impl Engine {
     /// Removes the rows that no group maps (rule L8). Returns `false` if there are none.
     fn remove_unmapped(&self) -> Result<bool, WriteError> {
         let dead = std::mem::take(&mut lock(&self.index).lifecycle.dead);
-        let version = Arc::clone(&self.runs.view()?.version);
-        let ranges: Vec<KeyRange> = {
-            let unmapped = &mut lock(&self.upkeep).unmapped;
-            unmapped.extend(dead.iter().map(KeyRange::of));
-            // Rows of format 2 are removed after their conversion.
-            let is_converted = |range: &mut KeyRange| {
-                version
-                    .legacy
-                    .as_ref()
-                    .is_none_or(|legacy| range.end <= legacy.start)
-            };
-            unmapped.extract_if(.., is_converted).collect()
+        let mut version = Version::clone(&self.runs.view()?.version);
+        let legacy = version.legacy.take();
+        let is_converted = |range: &KeyRange| legacy.as_ref().is_none_or(|legacy| range.end <= legacy.start);
+        let ranges = {
+            let upkeep = &mut *lock(&self.upkeep);
+            let mut ranges = std::mem::take(&mut upkeep.unmapped);
+            ranges.extend(dead.iter().map(KeyRange::of));
+            ranges.extend(upkeep.unconverted.extract_if(.., |range| is_converted(range)));
+            upkeep
+                .unconverted
+                .extend(ranges.iter().filter(|range| !is_converted(range)).cloned());
+            ranges
         };
+        let version = Arc::new(version);
         let mut occupied = Vec::new();
         for range in ranges {
             if self.is_stopping() {

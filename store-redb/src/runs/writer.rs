@@ -117,7 +117,9 @@ impl<'r> RunWriter<'r> {
         source: Option<&Extent>,
     ) -> Result<(), Malformed> {
         // A huge value gets an extent to itself, so that its neighbours cannot keep it from being deleted.
-        if self.open_bytes() + value.length() > self.geometry.extent_bytes {
+        let length = value.length() as usize;
+        let apart = (length - self.geometry.inline_bytes(length)) as u64;
+        if self.open_bytes() + apart >= self.geometry.extent_bytes {
             self.end_extent();
         }
         if self.open.hashes.is_empty() {

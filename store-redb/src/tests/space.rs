@@ -1,8 +1,9 @@
-//! A disk that fills up: growth is refused while everything can still be written, deletes free space, nothing ends
-//! that was asked first; and what ends because the disk filled up behind our back comes back as it was.
+//! A disk that fills up. Growth is refused while everything can still be written, and deletes always free space. No write
+//! finds the disk full, unless another program takes the space just after the store has looked.
 
 use super::lone::{GROUP, Lone};
 use super::world::{IDENTITY, Random, options, run};
+use crate::testing::command;
 use crate::{Closed, Disk, DiskSpace, ExitReason, OpenError, Options, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{RaftStorage, Space};
@@ -22,6 +23,8 @@ struct Small {
     capacity: AtomicU64,
     pages: Mutex<BTreeSet<u64>>,
     refused: AtomicU64,
+    /// Free space that the disk reports although another program has taken it.
+    stolen: AtomicU64,
 }
 
 impl Small {
@@ -31,6 +34,7 @@ impl Small {
             capacity: AtomicU64::new(capacity),
             pages: Mutex::default(),
             refused: AtomicU64::new(0),
+            stolen: AtomicU64::new(0),
         })
     }
 
@@ -96,12 +100,16 @@ impl Disk for Small {
         self.give_back(range.clone());
         self.inner.clear(range)
     }
+    fn punch(&self, range: Range<u64>) -> io::Result<()> {
+        self.clear(range)
+    }
     fn sync(&self) -> io::Result<()> {
         self.inner.sync()
     }
     fn space(&self) -> io::Result<DiskSpace> {
         let used = self.used();
-        let free = self.capacity.load(Ordering::Relaxed).saturating_sub(used);
+        let free =
+            self.capacity.load(Ordering::Relaxed).saturating_sub(used) + self.stolen.load(Ordering::Relaxed);
         Ok(DiskSpace { free, used })
     }
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
@@ -113,13 +121,30 @@ fn space_of(lone: &Lone) -> Space {
     lone.storage.room().space
 }
 
+/// Returns bytes that do not compress.
+fn noise(random: &mut Random, length: u64) -> Bytes {
+    (0..length).map(|_| random.below(256) as u8).collect()
+}
+
+/// Runs a checkpoint if one is due, and all steps of the merge thread.
+fn work(lone: &mut Lone) {
+    lone.try_checkpoint();
+    let steps = (0..10_000).take_while(|_| lone.store.tidy_once()).count();
+    assert!(
+        steps < 10_000,
+        "the merge thread never rests: {:?}",
+        lone.store.run_stats()
+    );
+}
+
 /// Writes values of up to `most` bytes to random keys until growth is refused. Returns the keys.
 fn fill_disk(lone: &mut Lone, random: &mut Random, most: u64) -> BTreeSet<u64> {
     let mut keys = BTreeSet::new();
     while space_of(lone) == Space::Ample {
-        let key = random.below(100_000);
-        lone.write(key, 1 + random.below(most) as usize);
-        lone.try_checkpoint();
+        let (key, length) = (random.below(100_000), 1 + random.below(most));
+        lone.write(key, 1);
+        lone.state.put(GROUP, &key.to_be_bytes(), noise(random, length));
+        work(lone);
         keys.insert(key);
         assert!(keys.len() < 50_000, "{:?}", lone.store.stats());
     }
@@ -127,62 +152,119 @@ fn fill_disk(lone: &mut Lone, random: &mut Random, most: u64) -> BTreeSet<u64> {
 }
 
 #[test]
-fn growth_is_refused_in_time_and_deletes_make_room() {
-    for seed in 0..3 {
-        let disk = Small::new([4, 5, 8][seed as usize % 3] * MIB);
+fn a_disk_can_be_filled_and_emptied_again_and_again() {
+    for (seed, most) in [(0, 700), (1, 3_000), (2, 20_000)] {
+        let disk = Small::new(4 * MIB);
         let mut lone = Lone::open(disk.clone()).unwrap();
         let mut random = Random(seed);
-        let most = [60, 1_500, 9_000][seed as usize % 3];
-        let written = fill_disk(&mut lone, &mut random, most);
-        assert!(
-            written.len() > 50,
-            "seed {seed}: only {} writes fitted",
-            written.len()
-        );
-        assert_eq!(space_of(&lone), Space::Short, "seed {seed}");
-        let mut deletes = 0;
-        for key in written {
-            assert_ne!(space_of(&lone), Space::Gone, "seed {seed}: deletes still work");
-            lone.write(key, 0);
-            deletes += 1;
-            lone.try_checkpoint();
-            if space_of(&lone) == Space::Ample {
-                break;
+        for round in 0..2 {
+            let keys = fill_disk(&mut lone, &mut random, most);
+            let (full, stored) = (disk.used(), lone.store.run_stats().stored_bytes);
+            assert!(
+                stored > MIB / 2,
+                "seed {seed}, round {round}: only {stored} bytes fitted"
+            );
+            for key in keys {
+                assert_ne!(
+                    space_of(&lone),
+                    Space::Gone,
+                    "seed {seed}: {:?}",
+                    lone.store.stats()
+                );
+                lone.write(key, 0);
+                work(&mut lone);
             }
-        }
-        for _ in 0..3 {
             lone.checkpoint();
+            work(&mut lone);
+            let stats = (lone.store.stats(), lone.store.run_stats());
+            assert_eq!(space_of(&lone), Space::Ample, "seed {seed}: {stats:?}");
+            assert!(
+                disk.used() < full - stored * 3 / 4,
+                "seed {seed}: the space is not returned: {stats:?}"
+            );
+            assert_eq!(
+                disk.refused(),
+                0,
+                "seed {seed}: a write found no space: {stats:?}"
+            );
         }
-        let stats = lone.store.stats();
-        assert_eq!(
-            space_of(&lone),
-            Space::Ample,
-            "seed {seed}: {deletes} deletes, {stats:?}"
-        );
-        assert_eq!(
-            disk.refused(),
-            0,
-            "seed {seed}: a write found no space: {stats:?}"
-        );
     }
 }
 
-/// Deletes are small, and each may change a page of its own, however large what was written before them is.
 #[test]
 fn a_checkpoint_of_deletes_fits_as_long_as_they_are_taken() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
-    let keys = fill_disk(&mut lone, &mut Random(1), 3_000);
-    let is_taken = |space: Space| matches!(space, Space::Ample | Space::Short);
-    let mut taken = 0;
-    for key in &keys {
-        if !is_taken(space_of(&lone)) {
-            break;
-        }
-        lone.state.delete(GROUP, &key.to_be_bytes()); // in the memtable: no checkpoint comes in between
+    let (disk, mut lone, _) = short();
+    let mut taken = 0_u64;
+    while space_of(&lone) != Space::Gone {
+        lone.state.delete(GROUP, &taken.to_be_bytes()); // in the memtable: no checkpoint comes in between
         taken += 1;
     }
-    assert!(50 < taken && taken < keys.len(), "{taken} of {}", keys.len());
+    assert!(taken > 1000, "{taken}");
+    lone.checkpoint();
+    assert_eq!(disk.refused(), 0);
+}
+
+#[test]
+fn deletes_are_accepted_below_the_reserve_once_merges_have_nothing_to_free() {
+    let (disk, mut lone, _) = short();
+    disk.resize(disk.used() + lone.store.engine().needed_for_deletes() - PAGE);
+    lone.store.look_at_space();
+    assert_eq!(space_of(&lone), Space::Gone);
+    work(&mut lone);
+    assert_ne!(space_of(&lone), Space::Gone);
+}
+
+/// Entries in the ring need no disk space once they are applied and truncated.
+#[test]
+fn overwrites_of_one_key_never_run_out_of_space() {
+    let disk = Small::new(8 * MIB);
+    let mut lone = Lone::open(disk.clone()).unwrap();
+    disk.resize(disk.used() + lone.store.engine().needed() + 96 * PAGE);
+    for _ in 0..400 {
+        lone.write(1, 3_000);
+        work(&mut lone);
+        assert_eq!(space_of(&lone), Space::Ample, "{:?}", lone.store.stats());
+    }
+    assert!(lone.store.stats().log_bytes > 4 * options(1).ring_bytes);
+}
+
+#[test]
+fn entries_that_do_not_fit_into_the_cold_table_stay_in_the_ring() {
+    let disk = Small::new(8 * MIB);
+    let mut lone = Lone::open(disk.clone()).unwrap();
+    for key in 0..12 {
+        lone.submit(None, None, vec![command(1, lone.last + 1, key, 8_000)]); // never applied, so never truncated
+        lone.commit_all("one write");
+    }
+    lone.checkpoint();
+    disk.resize(disk.used() + lone.store.engine().needed_for_deletes() + 8 * PAGE);
+    let used = lone.store.stats().ring_used_bytes;
+    lone.checkpoint();
+    assert_eq!(
+        (lone.store.stats().spilled, lone.store.stats().ring_used_bytes),
+        (0, used)
+    );
+    disk.resize(8 * MIB);
+    lone.store.look_at_space();
+    assert_eq!(space_of(&lone), Space::Short, "until the tail moves");
+    lone.checkpoint();
+    assert_eq!(space_of(&lone), Space::Ample);
+    assert_eq!(
+        (lone.store.stats().spilled, lone.store.stats().ring_used_bytes),
+        (12, 0)
+    );
+}
+
+#[test]
+fn long_keys_take_no_more_than_the_bound() {
+    let disk = Small::new(6 * MIB);
+    let (mut lone, mut random) = (Lone::open(disk.clone()).unwrap(), Random(3));
+    while space_of(&lone) == Space::Ample {
+        let key = [&[7; 4_000][..], &noise(&mut random, 8)].concat();
+        let length = random.below(30_000);
+        lone.state.put(GROUP, &key, noise(&mut random, length));
+        work(&mut lone);
+    }
     lone.checkpoint();
     assert_eq!(disk.refused(), 0);
 }
@@ -226,10 +308,12 @@ fn a_disk_that_fills_up_behind_our_back_ends_the_process_and_the_next_one_only_r
     let mut lone = Lone::open(disk.clone()).unwrap();
     (0..60).for_each(|key| lone.write(key, 3_000));
     lone.store.want_checkpoint();
-    disk.resize(disk.used()); // after the store looked
+    disk.resize(disk.used());
+    disk.stolen.store(8 * MIB, Ordering::Relaxed); // just after each look
     let ended = run(|| lone.try_checkpoint()).unwrap_err();
     assert_eq!(ended.reason, ExitReason::WriteFailed, "{}", ended.message);
     assert!(disk.refused() > 0);
+    disk.stolen.store(0, Ordering::Relaxed);
     drop(lone);
     let mut lone = Lone::open(disk.clone()).unwrap();
     assert_eq!(space_of(&lone), Space::Gone);
@@ -274,9 +358,13 @@ fn the_log_has_its_space_from_the_start() {
 
 /// A node whose disk is short of space, with these keys.
 fn short() -> (Arc<Small>, Lone, BTreeSet<u64>) {
-    let disk = Small::new(5 * MIB);
+    let disk = Small::new(4 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
     let keys = fill_disk(&mut lone, &mut Random(1), 1_500);
+    lone.checkpoint();
+    lone.store.look_at_space();
+    disk.resize(disk.used() + lone.store.engine().needed() - 1);
+    lone.store.look_at_space();
     assert_eq!(space_of(&lone), Space::Short);
     (disk, lone, keys)
 }
@@ -295,48 +383,33 @@ fn a_short_disk_takes_no_snapshot_and_wants_small_checkpoints() {
     assert_eq!(lone.store.engine().memtable_limit(), limit);
 }
 
-/// What a delete frees can be used only after two more checkpoints; they come by themselves, and then no more.
 #[test]
-fn deletes_on_a_short_disk_are_settled_in_time() {
+fn deletes_on_a_short_disk_are_flushed_at_once() {
     let (disk, mut lone, keys) = short();
     let hurried = |lone: &mut Lone| {
-        let before = lone.store.stats().checkpoints;
-        lone.store.engine().hurry_checkpoint();
-        lone.try_checkpoint();
-        assert_eq!(space_of(lone), Space::Short, "{:?}", lone.store.stats());
-        lone.store.stats().checkpoints > before
-    };
-    (0..3).for_each(|_| lone.checkpoint());
-    while space_of(&lone) == Space::Ample {
-        disk.resize(disk.capacity.load(Ordering::Relaxed) - 16 * PAGE);
         lone.store.look_at_space();
-    }
+        disk.resize(disk.used() + lone.store.engine().needed() - 1);
+        lone.store.look_at_space();
+        lone.store.engine().hurry_checkpoint();
+        lone.try_checkpoint()
+    };
     let rounds = (0..9).take_while(|_| hurried(&mut lone)).count();
     assert!(rounds <= 2, "nothing is new");
     lone.write(*keys.first().unwrap(), 0);
     let rounds = (0..9).take_while(|_| hurried(&mut lone)).count();
-    assert_eq!(rounds, 3, "with the news, and twice more");
+    assert_eq!(rounds, 3, "with the delete, and twice more to release the log");
 }
 
 #[test]
-fn an_ample_disk_is_never_hurried_nor_counted() {
+fn an_ample_disk_is_not_hurried_and_a_look_reads_nothing() {
     let disk = Small::new(64 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
     (0..5).for_each(|key| lone.write(key, 100));
     lone.store.engine().hurry_checkpoint();
     assert!(!lone.try_checkpoint());
     let reads = disk.inner.reads();
+    disk.resize(disk.used());
     lone.store.look_at_space();
-    assert_eq!(disk.inner.reads(), reads, "redb's pages are counted only in need");
-}
-
-/// Counting reads all of the state file: not again while nothing changed.
-#[test]
-fn pages_are_counted_again_only_after_a_checkpoint() {
-    let (disk, lone, _) = short();
-    lone.store.look_at_space();
-    let reads = disk.inner.reads();
-    (0..5).for_each(|_| lone.store.look_at_space());
     assert_eq!(disk.inner.reads(), reads);
 }
 
@@ -372,20 +445,53 @@ fn what_is_in_memory_counts_before_the_next_look() {
 }
 
 #[test]
-fn staged_rows_and_deletions_wait_for_space() {
-    let disk = Small::new(16 * MIB);
-    let lone = Lone::open(disk.clone()).unwrap();
-    let mut staging = lone.store.stage().unwrap();
-    let row = (Bytes::from_static(b"k"), Bytes::from(vec![1; 4096]));
-    staging.offer(vec![row]).unwrap();
-    // A checkpoint of what is in memory would fit, with what is staged at most it would not.
-    disk.resize(disk.used() + lone.store.engine().needed() + 16 * PAGE);
-    lone.store.look_at_space();
-    assert!(!lone.store.tidy_once() && !staging.is_durable());
-    disk.resize(64 * MIB);
-    lone.store.look_at_space();
-    assert!(lone.store.tidy_once() && staging.is_durable());
-    assert_eq!(disk.refused(), 0);
+fn a_snapshot_that_does_not_fit_is_rejected_and_its_space_returned() {
+    let disk = Small::new(4 * MIB);
+    let (mut lone, mut random) = (Lone::open(disk.clone()).unwrap(), Random(1));
+    let (before, mut staging) = (disk.used(), lone.store.stage().unwrap());
+    for key in (0..400_u64).take_while(|_| space_of(&lone) == Space::Ample) {
+        staging
+            .offer(vec![(
+                key.to_be_bytes().to_vec().into(),
+                noise(&mut random, 20_000),
+            )])
+            .unwrap();
+        lone.store.tidy_once();
+    }
+    assert!(staging.has_overflowed() && !staging.wait_until_durable());
+    assert_eq!(
+        (space_of(&lone), disk.refused()),
+        (Space::Ample, 0),
+        "clients can go on writing"
+    );
+    assert!(disk.used() > before + MIB / 2);
+    drop(staging);
+    work(&mut lone);
+    assert!(disk.used() < before + MIB / 8, "{:?}", lone.store.stats());
+}
+
+#[test]
+fn snapshots_that_arrive_together_add_no_runs() {
+    let (lone, mut random) = (Lone::open(Small::new(64 * MIB)).unwrap(), Random(1));
+    let mut stagings = [(); 2].map(|()| lone.store.stage().unwrap());
+    for key in 0..20_u64 {
+        for staging in &mut stagings {
+            staging
+                .offer(vec![(key.to_be_bytes().to_vec().into(), noise(&mut random, 100))])
+                .unwrap();
+        }
+        assert!(lone.store.engine().stage_once());
+    }
+    assert_eq!(lone.store.run_stats().runs_max, 1);
+}
+
+#[test]
+fn values_that_shrink_to_nothing_are_not_merged_for_ever() {
+    let mut lone = Lone::open(Small::new(64 * MIB)).unwrap();
+    for key in 0..200 {
+        lone.write(key, 2_000);
+        work(&mut lone);
+    }
 }
 
 #[test]
