@@ -186,8 +186,9 @@ fn derive(secret: &[u8; 32], purpose: &[u8]) -> hmac::Tag {
 
 fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_recv_buffer_size(SOCKET_BYTES)?;
-    socket.set_send_buffer_size(SOCKET_BYTES)?;
+    // Linux lowers a size that is too large, but macOS rejects it. `warn_if_small` reports both.
+    let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
+    let _ = socket.set_send_buffer_size(SOCKET_BYTES);
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
@@ -196,9 +197,13 @@ fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// The kernel cuts what we ask for to its own limit without a word. It reports twice what it grants.
+/// Logs a hint if the system granted smaller buffers than were requested.
 fn warn_if_small(socket: &Socket) -> io::Result<()> {
-    let (receive, send) = (socket.recv_buffer_size()? / 2, socket.send_buffer_size()? / 2);
+    let factor = if cfg!(target_os = "linux") { 2 } else { 1 }; // Linux reports twice what it grants
+    let (receive, send) = (
+        socket.recv_buffer_size()? / factor,
+        socket.send_buffer_size()? / factor,
+    );
     if receive < SOCKET_BYTES || send < SOCKET_BYTES {
         tracing::info!(
             receive,
