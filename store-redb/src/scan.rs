@@ -46,6 +46,12 @@ impl Scan<'_, '_> {
                 break;
             }
         }
+        // The load goes on past the next gap. Otherwise a scan would need one round for each gap.
+        match (&mut flow, self.direction) {
+            (Err(Load::Scan { range, .. }), Direction::Forward) => range.end = KeyRange::of(piece).end,
+            (Err(Load::Scan { range, .. }), Direction::Backward) => range.start = KeyRange::of(piece).start,
+            _ => {}
+        }
         memory
             .gaps
             .learn(piece, removed, matches!(flow, Ok(ControlFlow::Continue(()))));
