@@ -9,6 +9,7 @@ use crate::install::Staging;
 use crate::log_file::read_header;
 use crate::one_disk::{LOG_AT, LOG_RING_AT};
 use crate::record::{HEADER_BYTES, OpId, RecordHeader, seal_record_header};
+use crate::seeded::RunBug;
 use crate::span::Piece;
 use crate::store::Store;
 use multiraft::{GroupId, Index, LogBatch, ReplicaId};
@@ -137,6 +138,65 @@ impl Bug {
 impl fmt::Display for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
+    }
+}
+
+/// A seeded bug of either kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnyBug {
+    /// A bug in the log, in checkpoints or in the lifecycle of groups.
+    Store(Bug),
+    /// A bug in flushes, merges, sweeps or the conversion.
+    Runs(RunBug),
+}
+
+impl AnyBug {
+    /// Returns all seeded bugs.
+    pub fn all() -> impl Iterator<Item = AnyBug> {
+        let runs = [
+            RunBug::PublishesUnwritten,
+            RunBug::DropsTombstones,
+            RunBug::DeletesPinned,
+            RunBug::PunchesLivePages,
+            RunBug::ConversionSkipsRows,
+        ];
+        Bug::ALL
+            .map(AnyBug::Store)
+            .into_iter()
+            .chain(runs.map(AnyBug::Runs))
+    }
+
+    /// Returns the checks that are meant to find the bug. The message of the failure contains one of them.
+    pub fn found_by(self) -> &'static [&'static str] {
+        match self {
+            AnyBug::Store(bug) => bug.found_by(),
+            AnyBug::Runs(RunBug::PublishesUnwritten) => &["missing"],
+            AnyBug::Runs(RunBug::DropsTombstones | RunBug::ConversionSkipsRows) => &["[state]"],
+            AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],
+            AnyBug::Runs(RunBug::PunchesLivePages) => &["[integrity]"],
+        }
+    }
+
+    /// Returns the bug with this name, as it is printed.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a list of all names if no bug has this one.
+    pub fn parse(name: &str) -> Result<AnyBug, String> {
+        AnyBug::all().find(|bug| bug.to_string() == name).ok_or_else(|| {
+            let names: Vec<String> = AnyBug::all().map(|bug| bug.to_string()).collect();
+            format!("no such bug; there are {}", names.join(", "))
+        })
+    }
+}
+
+impl fmt::Display for AnyBug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AnyBug::Store(bug) => write!(f, "{bug}"),
+            AnyBug::Runs(bug) => write!(f, "{bug:?}"),
+        }
     }
 }
 

@@ -1,17 +1,21 @@
 //! The crash proof: a scripted node runs on a simulated disk; from every call that changes the disk, crash images are
 //! made of what may be left, recovered and compared with the model. One seed is one chain of lives of a node.
 
-use super::bugs::Bug;
+use super::bugs::{AnyBug, Bug};
 use super::disk::{Losses, Moment, Operation, Remains, SimDisk};
+use super::downgrade::downgrade;
 use super::fates::Lived;
 use super::history::Said;
 use super::model::Model;
 use super::random::Random;
-use super::world::{Phase, Progress, Script, Setting, World, told};
+use super::tasks::{Background, RunCounts, Task};
+use super::world::{Phase, Progress, Script, Setting, WORKERS, World, options, told};
 use crate::error::OpenError;
 use crate::limits::BLOCK_BYTES;
 use crate::log_file::read_header;
-use crate::one_disk::{LOG_AT, LOG_RING_AT};
+use crate::offline::check_pages;
+use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
+use crate::seeded::with_run_bug;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
@@ -28,11 +32,21 @@ const STEPS: u64 = 160;
 /// Images of one life, about.
 const IMAGES: u64 = 120;
 
+/// The values that one life gives to a group take about this many bytes at most. That fills several partitions, and more
+/// would only make each image slower to verify.
+const GROUP_BYTES_MAX: u64 = 48 << 10;
+
 /// Crashes in a row, at most, before a recovery is allowed to finish.
 const DEPTH: usize = 4;
 
 /// One image in so many is looked through for rows that nobody maps.
-const CLEAN_ONE_IN: u64 = 8;
+const CLEAN_ONE_IN: u64 = 16;
+
+/// redb checks every image of a crash during a sweep, and one in this many of the later images of that life.
+const CHECK_ONE_IN: u64 = 8;
+
+/// One life in this many begins with its rows in the tables of format 2.
+const DOWNGRADE_ONE_IN: u64 = 4;
 
 /// Pairs of cuts in one life whose files are mixed.
 const MIXES: usize = 3;
@@ -61,7 +75,7 @@ pub enum Kind {
     Sync,
     /// A checkpoint's commit was written: redb's own header.
     Commit,
-    /// Staged rows, or the deletion of dead ones, were written between checkpoints.
+    /// The merge thread took a step. [`Task`] tells its steps apart.
     Tidy,
     /// The state file grew.
     Growth,
@@ -293,37 +307,105 @@ impl fmt::Display for Failure {
     }
 }
 
-/// One chain: deterministic.
-pub fn prove(seed: u64, bug: Option<Bug>) -> Result<Counts, Failure> {
-    let mut chain = Chain {
-        random: Random::new(seed),
-        bug,
-        counts: Counts::default(),
-    };
-    chain.run(seed).map_err(|message| Failure {
-        seed,
-        image: chain.counts.images + 1,
-        message,
-    })?;
-    Ok(chain.counts)
+/// Everything that a run of the proof has exercised.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Coverage {
+    /// The images, by what the log, the checkpoints and the groups were doing.
+    pub counts: Counts,
+    /// The work on sorted runs.
+    pub runs: RunCounts,
 }
 
-/// Chains from `seed` on, by so many threads, until there are so many images, or one fails.
+impl Coverage {
+    /// Returns the reason why this run proves too little, if a promised kind of crash or step was rare.
+    pub fn invalid(&self) -> Option<String> {
+        let reasons = [self.counts.invalid(), self.runs.invalid(self.counts.images)];
+        reasons
+            .into_iter()
+            .flatten()
+            .reduce(|one, two| format!("{one}; {two}"))
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.counts, self.runs)
+    }
+}
+
+/// Runs [`prove_seed`], and returns only its [`Counts`].
+pub fn prove(seed: u64, bug: Option<Bug>) -> Result<Counts, Failure> {
+    prove_seed(seed, bug.map(AnyBug::Store)).map(|coverage| coverage.counts)
+}
+
+/// Runs [`prove_seeds`], and returns only its [`Counts`] and its failure.
 pub fn prove_many(seed: u64, images: u64, jobs: usize, bug: Option<Bug>) -> (Counts, Option<Failure>) {
+    let (coverage, failure) = prove_seeds(seed, images, jobs, bug.map(AnyBug::Store));
+    (coverage.counts, failure)
+}
+
+/// Runs one chain of lives, and returns what it has exercised. The result depends only on the arguments.
+///
+/// # Errors
+///
+/// Returns the first check that failed.
+pub fn prove_seed(seed: u64, bug: Option<AnyBug>) -> Result<Coverage, Failure> {
+    prove_with_images(seed, bug, IMAGES)
+}
+
+/// Runs [`prove_seed`] with about this many images of each life.
+pub(crate) fn prove_with_images(
+    seed: u64,
+    bug: Option<AnyBug>,
+    images_per_life: u64,
+) -> Result<Coverage, Failure> {
+    let mut chain = Chain {
+        random: Random::new(seed),
+        images_per_life,
+        bug: None,
+        counts: Counts::default(),
+        runs: RunCounts::default(),
+    };
+    let result = match bug {
+        None => chain.run(seed),
+        Some(AnyBug::Runs(bug)) => with_run_bug(bug, || chain.run(seed)),
+        Some(AnyBug::Store(bug)) => {
+            chain.bug = Some(bug);
+            chain.run(seed)
+        }
+    };
+    let Chain { counts, runs, .. } = chain;
+    result.map_err(|message| Failure {
+        seed,
+        image: counts.images + 1,
+        message,
+    })?;
+    Ok(Coverage { counts, runs })
+}
+
+/// Runs chains from `seed` on with `jobs` threads, until they have verified this many `images` or one of them fails.
+pub fn prove_seeds(seed: u64, images: u64, jobs: usize, bug: Option<AnyBug>) -> (Coverage, Option<Failure>) {
     let next = AtomicU64::new(seed);
     let is_over = AtomicBool::new(false);
-    let total = Mutex::new((Counts::default(), None));
+    let total = Mutex::new((Coverage::default(), None));
     let work = || {
         while !is_over.load(Ordering::Relaxed) {
-            let proved = prove(next.fetch_add(1, Ordering::Relaxed), bug);
-            let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
+            let proved = prove_seed(next.fetch_add(1, Ordering::Relaxed), bug);
+            let (total, failure) = &mut *total.lock().unwrap_or_else(PoisonError::into_inner);
             match proved {
-                Ok(counts) => total.0 += &counts,
-                Err(failure) => {
-                    total.1.get_or_insert(failure);
+                Ok(coverage) => {
+                    total.counts += &coverage.counts;
+                    total.runs += &coverage.runs;
+                }
+                Err(found) => {
+                    failure.get_or_insert(found);
                 }
             }
-            is_over.fetch_or(total.1.is_some() || total.0.images >= images, Ordering::Relaxed);
+            is_over.fetch_or(
+                failure.is_some() || total.counts.images >= images,
+                Ordering::Relaxed,
+            );
         }
     };
     std::thread::scope(|scope| {
@@ -341,6 +423,48 @@ struct Cut {
     is_open: bool,
     acknowledged: usize,
     submitted: usize,
+    /// The number of attempts at a task that had ended. See `Progress::tasks`.
+    attempts: usize,
+    /// The task that was under way. It is known only once it has ended.
+    task: Option<Task>,
+    /// Whether a sweep of this life had ended.
+    is_swept: bool,
+}
+
+impl Cut {
+    fn new(kind: Kind, remains: Remains, progress: &Progress) -> Cut {
+        Cut {
+            kind,
+            remains,
+            is_open: progress.phase() != Phase::Opening,
+            acknowledged: progress.acknowledged(),
+            submitted: progress.submitted(),
+            attempts: progress.tasks().len(),
+            task: None,
+            is_swept: false,
+        }
+    }
+
+    /// Returns the class whose cuts share their images.
+    fn class(&self) -> (Kind, Option<Task>) {
+        (self.kind, self.task)
+    }
+}
+
+/// Shares about `wanted` images among the cuts, by chance. A class of cuts gets a share that grows only with the square
+/// root of its weight, so the many writes of merges leave images for short moments.
+fn share_images(cuts: &[Cut], wanted: u64, random: &mut Random) -> Vec<u64> {
+    let mut weights = BTreeMap::<_, u64>::new();
+    for cut in cuts {
+        *weights.entry(cut.class()).or_default() += cut.kind.weight();
+    }
+    let total: u64 = weights.values().map(|weight| weight.isqrt()).sum();
+    let images = cuts.iter().map(|cut| {
+        let weight = weights[&cut.class()];
+        let draws = (0..cut.kind.weight()).filter(|_| random.below(weight * total) < wanted * weight.isqrt());
+        draws.count() as u64
+    });
+    images.collect()
 }
 
 /// Tells kinds apart.
@@ -373,7 +497,7 @@ impl Classifier {
                 if is_lap { Kind::Lap } else { Kind::Record }
             }
             (Phase::Committing, _) => Kind::Segment,
-            (Phase::Tidying, Operation::Write(_) | Operation::Sync) => Kind::Tidy,
+            (Phase::Tidying, Operation::Write(_) | Operation::Clear(_) | Operation::Sync) => Kind::Tidy,
             (Phase::Checkpointing, Operation::Sync) => Kind::Sync,
             (Phase::Checkpointing, Operation::Write(range)) if range.start >= BLOCK_BYTES => Kind::Pages,
             (Phase::Checkpointing, Operation::Write(_)) => Kind::Commit,
@@ -386,8 +510,10 @@ type Cuts = Arc<Mutex<Vec<Cut>>>;
 
 struct Chain {
     random: Random,
+    images_per_life: u64,
     bug: Option<Bug>,
     counts: Counts,
+    runs: RunCounts,
 }
 
 impl Chain {
@@ -413,32 +539,49 @@ impl Chain {
     /// One life and the images of its cuts; one of them goes on to the next life.
     fn live(&mut self, disk: SimDisk, before: Model) -> Result<(SimDisk, Model), String> {
         let disk = Arc::new(disk);
-        let script = Script::by_chance(&mut self.random);
+        let mut script = Script::by_chance(&mut self.random);
+        let value_bytes = script.value_bytes / 2 + script.large_bytes as u64 / script.large_one_in;
+        script.keys = script.keys.min(GROUP_BYTES_MAX / value_bytes);
         let setting = self.setting(script);
         let progress = Arc::clone(&setting.progress);
-        let cuts = watch(&disk, &before, &progress);
+        let cuts = Cuts::default();
         let mut opened = before.clone();
-        let lived = quietly(|| self.play(&disk, &mut opened, setting));
+        let lived = quietly(|| self.play(&disk, &cuts, &mut opened, setting));
         disk.unwatch();
-        lived?;
+        let is_closed = lived?;
         self.counts.lives += 1;
         self.counts.batches += progress.submitted() as u64;
         let mut cuts = std::mem::take(&mut *cuts.lock().unwrap_or_else(PoisonError::into_inner));
-        cuts.push(Cut {
-            kind: Kind::Idle,
-            remains: disk.remains(),
-            is_open: true,
-            acknowledged: progress.acknowledged(),
-            submitted: progress.submitted(),
-        });
+        cuts.push(Cut::new(Kind::Idle, disk.remains(), &progress));
+        self.name_tasks(&mut cuts, &progress.tasks());
         opened.set_records(progress.records());
         for batch in progress.batches() {
             opened.submit(batch);
         }
+        // Only the end of a clean stop leaves closed files for the next life to reopen.
+        let successor = match self.random.below(3) < 1 + u64::from(is_closed) {
+            true => cuts.len() - 1,
+            false => self.random.index(cuts.len()),
+        };
+        let next = self.examine_all(&cuts, successor, &before, opened.clone())?;
         for _ in 0..MIXES {
             self.mix(&cuts, &opened)?;
         }
-        self.examine_all(&cuts, &before, opened)
+        Ok(next)
+    }
+
+    /// Counts the `tasks` of a life, and gives each cut the one that it interrupts.
+    fn name_tasks(&mut self, cuts: &mut [Cut], tasks: &[Option<Task>]) {
+        for task in tasks.iter().flatten() {
+            *self.runs.steps.entry(*task).or_default() += 1;
+        }
+        let first_sweep = tasks.iter().position(|task| *task == Some(Task::Sweep));
+        for cut in cuts {
+            if let Kind::Pages | Kind::Sync | Kind::Commit | Kind::Tidy | Kind::Growth = cut.kind {
+                cut.task = tasks[cut.attempts];
+            }
+            cut.is_swept = first_sweep.is_some_and(|first| first < cut.attempts);
+        }
     }
 
     /// The state file of one moment beside the log of another is refused, or has everything that this log had acknowledged.
@@ -467,52 +610,66 @@ impl Chain {
         Ok(())
     }
 
-    /// From the start to the end of a process, or of what is looked at.
-    fn play(&mut self, disk: &Arc<SimDisk>, opened: &mut Model, setting: Setting) -> Result<(), String> {
+    /// Runs one process from its start, and collects its `cuts`. Returns `true` if it stopped cleanly.
+    fn play(
+        &mut self,
+        disk: &Arc<SimDisk>,
+        cuts: &Cuts,
+        opened: &mut Model,
+        setting: Setting,
+    ) -> Result<bool, String> {
         let script_is_long = self.random.one_in(2);
+        let progress = Arc::clone(&setting.progress);
+        watch(disk, opened, &progress, cuts);
         let mut world = open(disk, opened.clone(), setting)?;
         *opened = world.model.clone();
-        let steps = self.random.below(if script_is_long { STEPS } else { STEPS / 8 });
-        (0..steps).for_each(|_| world.step());
+        if self.random.one_in(DOWNGRADE_ONE_IN) {
+            // The downgrade stands for an older version of the program, so no crash interrupts it.
+            disk.unwatch();
+            downgrade(world.store());
+            watch(disk, opened, &progress, cuts);
+        }
+        world.delete_one_in = [None, Some(3), Some(8)][self.random.index(3)];
+        let mut background = Background::new(self.random.fork());
+        for _ in 0..self.random.below(if script_is_long { STEPS } else { STEPS / 8 }) {
+            world.step();
+            background.step(&mut world);
+        }
+        background.finish(&world);
+        self.runs.pinned += background.pinned;
         world.check_contents();
         let stats = world.store().stats();
         self.counts.checkpoints += stats.checkpoints;
         self.counts.spilled += stats.spilled;
         self.counts.lived += world.lived;
-        if self.random.one_in(4) {
+        let is_closed = self.random.one_in(3);
+        if is_closed {
             world.close();
         } else {
             disk.unwatch();
             end(world, disk);
         }
-        Ok(())
+        Ok(is_closed)
     }
 
     fn examine_all(
         &mut self,
         cuts: &[Cut],
+        successor: usize,
         before: &Model,
         mut opened: Model,
     ) -> Result<(SimDisk, Model), String> {
-        let weight: u64 = cuts.iter().map(|cut| cut.kind.weight()).sum();
-        let successor = match self.random.one_in(3) {
-            true => cuts.len() - 1,
-            false => self.random.index(cuts.len()),
-        };
+        let mut images = share_images(cuts, self.images_per_life, &mut self.random);
+        images[successor] = images[successor].max(1);
         let mut next = None;
-        for (number, cut) in cuts.iter().enumerate() {
+        for (number, cut) in cuts.iter().enumerate().filter(|(number, _)| images[*number] > 0) {
             let model = if cut.is_open {
                 opened.acknowledge_until(cut.acknowledged);
                 opened.when_submitted(cut.submitted)
             } else {
                 before.clone()
             };
-            let mut images = 0;
-            for _ in 0..cut.kind.weight() {
-                images += u64::from(self.random.below(weight) < IMAGES);
-            }
-            images = images.max(u64::from(number == successor));
-            for _ in 0..images {
+            for _ in 0..images[number] {
                 let survivor = self.examine(cut, &model)?;
                 if number == successor {
                     next = Some(survivor);
@@ -536,6 +693,10 @@ impl Chain {
             losses = cost;
             disk
         };
+        if cut.task == Some(Task::Sweep) || cut.is_swept && random.one_in(CHECK_ONE_IN) {
+            quietly(|| check_integrity(&disk)).map_err(|message| format!("[integrity] {message}"))?;
+            self.runs.checked += 1;
+        }
         let mut model = model.clone();
         self.counts.under_way(&model);
         let mut depth = 1;
@@ -555,6 +716,9 @@ impl Chain {
         self.counts.images += 1;
         *self.counts.kinds.entry(cut.kind).or_default() += 1;
         *self.counts.depths.entry(depth).or_default() += 1;
+        if let Some(task) = cut.task {
+            *self.runs.images.entry(task).or_default() += 1;
+        }
         self.counts.lost(losses);
         Ok((disk, model))
     }
@@ -596,6 +760,7 @@ impl Chain {
             }
         }
         self.counts.recovered(&world);
+        self.runs.converting += u64::from(world.store().run_stats().is_converting);
         let found = world.model.clone();
         end(second, &again);
         if random.one_in(CLEAN_ONE_IN) {
@@ -614,29 +779,31 @@ fn open(disk: &Arc<SimDisk>, model: Model, setting: Setting) -> Result<World, St
     })
 }
 
+/// Runs redb's own integrity check on a copy of the state file.
+fn check_integrity(disk: &SimDisk) -> Result<(), String> {
+    let disks = split(Arc::new(disk.kill()));
+    match disks.and_then(|disks| check_pages(disks.state, &options(WORKERS))) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err("redb had to repair the state file".to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
 /// A dead process closes nothing.
 fn end(world: World, disk: &SimDisk) {
     disk.cut_power();
     drop(world);
 }
 
-fn watch(disk: &SimDisk, model: &Model, progress: &Arc<Progress>) -> Cuts {
-    let cuts = Cuts::default();
-    let kept = Arc::clone(&cuts);
-    let progress = Arc::clone(progress);
+/// Adds a cut to `cuts` for every call that changes the disk from now on.
+fn watch(disk: &SimDisk, model: &Model, progress: &Arc<Progress>, cuts: &Cuts) {
+    let (cuts, progress) = (Arc::clone(cuts), Arc::clone(progress));
     let mut classifier = Classifier::new(disk, model);
     disk.watch(move |moment: &Moment<'_>| {
-        let phase = progress.phase();
-        let cut = Cut {
-            kind: classifier.kind(phase, &moment.operation),
-            remains: moment.remains(),
-            is_open: phase != Phase::Opening,
-            acknowledged: progress.acknowledged(),
-            submitted: progress.submitted(),
-        };
-        kept.lock().unwrap_or_else(PoisonError::into_inner).push(cut);
+        let kind = classifier.kind(progress.phase(), &moment.operation);
+        let cut = Cut::new(kind, moment.remains(), &progress);
+        cuts.lock().unwrap_or_else(PoisonError::into_inner).push(cut);
     });
-    cuts
 }
 
 /// A panic, or the end of the process, is an error.

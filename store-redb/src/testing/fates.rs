@@ -6,9 +6,9 @@ use super::history::{
 };
 use super::model::Batch;
 use super::random::Random;
-use super::world::{Doing, Phase, Running, WORKERS, World};
+use super::tasks::{assert_no_leaked_pages, stored_rows};
+use super::world::{Doing, Running, WORKERS, World};
 use crate::engine::lock;
-use crate::runs::{Access, Cursor, Direction, KeyRange, Value};
 use crate::store::worker_of;
 use crate::{Rows, Staging};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub struct Lived {
     pub burials: u64,
     /// Groups that came back as a later replica.
     pub rebirths: u64,
-    /// Transactions that wrote staged rows or deleted a slice.
+    /// Steps of the merge thread.
     pub tidied: u64,
 }
 
@@ -99,7 +99,7 @@ impl World {
             }
         }
         if self.setting.script.fate_one_in > 0 && self.model.random.one_in(4) {
-            self.tidy();
+            self.tidy(false);
         }
     }
 
@@ -122,15 +122,6 @@ impl World {
             pieces: pieces_of(&contents, random),
             contents,
         });
-    }
-
-    /// One transaction of the checkpointer's own.
-    fn tidy(&mut self) -> bool {
-        self.setting.progress.enter(Phase::Tidying);
-        let is_tidied = self.store.tidy_once();
-        self.setting.progress.enter(Phase::Committing);
-        self.lived.tidied += u64::from(is_tidied);
-        is_tidied
     }
 
     /// Who begins to exist with a worker's next batch: children that were split off, the script's own groups, those
@@ -414,23 +405,19 @@ impl World {
     pub fn check_nothing_left(&mut self) {
         self.arriving.clear();
         (0..2).for_each(|_| self.checkpoint());
-        while self.tidy() {}
+        while self.tidy(true) {}
         self.check_contents();
         let groups: Vec<GroupId> = self.running.keys().copied().collect();
         let expected: usize = groups
             .iter()
             .map(|group| self.expected(*group).expect("everything is acknowledged").len())
             .sum();
-        let runs = &self.store.engine.runs;
-        let version = Arc::clone(&runs.view().expect("the store is open").version);
-        let (mut cursor, mut rows) = (
-            Cursor::new(&version, KeyRange::all(), Direction::Forward, Access::Bulk),
-            0,
+        assert_eq!(
+            stored_rows(&self.store),
+            expected,
+            "[rows] stored, but not of any group"
         );
-        while cursor.advance(runs).expect("no fault") {
-            rows += usize::from(cursor.value() != Value::Tombstone);
-        }
-        assert_eq!(rows, expected, "[rows] stored, but not of any group");
+        assert_no_leaked_pages(&self.store);
     }
 }
 

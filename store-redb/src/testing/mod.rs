@@ -9,11 +9,14 @@ mod fates;
 mod history;
 mod model;
 mod random;
+mod tasks;
 mod world;
 
 pub use crate::seeded::{RunBug, with_run_bug};
-pub use bugs::Bug;
-pub use crash::{Counts, Failure, Kind, prove, prove_many};
+pub use bugs::{AnyBug, Bug};
+#[cfg(test)]
+pub(crate) use crash::prove_with_images;
+pub use crash::{Counts, Coverage, Failure, Kind, prove, prove_many, prove_seed, prove_seeds};
 pub use disk::{Fault, Losses, Moment, Operation, Remains, SimDisk};
 pub use downgrade::downgrade;
 pub use fates::Lived;
@@ -23,6 +26,9 @@ pub use history::{
 };
 pub use model::{Batch, Extent, Model};
 pub use random::Random;
+#[cfg(test)]
+pub(crate) use tasks::{Background, assert_no_leaked_pages, stored_rows, tidy_step};
+pub use tasks::{RunCounts, Task};
 pub use world::{
     Ended, IDENTITY, Phase, Progress, Script, Setting, Sink, WORKERS, World, birth, contents, options, run,
     told,

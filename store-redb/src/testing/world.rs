@@ -8,6 +8,7 @@ use super::history::{
 };
 use super::model::{Batch, Extent, Model};
 use super::random::Random;
+use super::tasks::Task;
 use crate::engine::lock;
 use crate::{
     Closed, ClusterId, CommitSample, Disk, ExitReason, Identity, OpenError, Opened, Options, SplitOutcome,
@@ -35,9 +36,6 @@ pub const IDENTITY: Identity = Identity {
 
 /// Workers of a scripted node.
 pub const WORKERS: usize = 2;
-
-/// Rows that a transaction deletes at once: few, so that deletions take several.
-const SLICE_ROWS: usize = 16;
 
 /// A whole log, whatever it takes.
 const FETCH_BYTES: usize = 1 << 30;
@@ -96,7 +94,7 @@ pub enum Phase {
     Committing,
     /// It writes a checkpoint.
     Checkpointing,
-    /// It writes staged rows, or deletes what nobody maps.
+    /// It takes a step of the merge thread.
     Tidying,
     /// It stops cleanly.
     Closing,
@@ -109,6 +107,8 @@ pub struct Progress {
     acknowledged: AtomicUsize,
     submitted: Mutex<Vec<Arc<Batch>>>,
     records: Mutex<Vec<Extent>>,
+    /// The result of each attempt at a checkpoint or at a step of the merge thread.
+    tasks: Mutex<Vec<Option<Task>>>,
 }
 
 impl Progress {
@@ -146,6 +146,17 @@ impl Progress {
 
     pub(super) fn enter(&self, phase: Phase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
+    }
+
+    /// Records the end of an attempt at a checkpoint or at a step of the merge thread.
+    pub(super) fn end_task(&self, task: Option<Task>) {
+        guard(&self.tasks).push(task);
+        self.enter(Phase::Committing);
+    }
+
+    /// Returns the result of each such attempt that has ended.
+    pub(super) fn tasks(&self) -> MutexGuard<'_, Vec<Option<Task>>> {
+        guard(&self.tasks)
     }
 
     fn wrote_record(&self, sample: CommitSample) {
@@ -367,6 +378,8 @@ pub struct World {
     /// Tombstones under way: of which worker's batch, and whose.
     pub(super) leaving: Vec<(usize, BatchId, GroupId)>,
     batches: Vec<u64>,
+    /// One command in this many is a delete, beside those that the script causes by chance.
+    pub(super) delete_one_in: Option<u64>,
     /// What happened to groups.
     pub lived: Lived,
 }
@@ -384,7 +397,6 @@ impl World {
         let tap = Arc::clone(&progress);
         let options = Options {
             on_commit: Some(Arc::new(move |sample| tap.wrote_record(sample))),
-            slice_rows: SLICE_ROWS,
             ..options(WORKERS)
         };
         let sabotage = Sabotage::new(setting.bug);
@@ -433,6 +445,7 @@ impl World {
             arriving: Vec::new(),
             leaving: Vec::new(),
             batches: vec![0; WORKERS],
+            delete_one_in: None,
             lived: Lived::default(),
         }
     }
@@ -552,7 +565,7 @@ impl World {
     }
 
     /// The acknowledged log of a running group, if it is of the same life.
-    fn log_of(&self, group: GroupId) -> Option<&Arc<Log>> {
+    pub(super) fn log_of(&self, group: GroupId) -> Option<&Arc<Log>> {
         let running = &self.running[&group];
         let log = self.model.acknowledged.logs.get(&group);
         log.filter(|log| Arc::ptr_eq(&log.origin, &running.origin))
@@ -609,8 +622,12 @@ impl World {
         let new: Vec<GroupId> = new.map(|(group, _)| *group).collect();
         self.sabotage.before_checkpoint(&self.store, &new);
         self.setting.progress.enter(Phase::Checkpointing);
+        let flushed = || self.store.engine.counters.flushed_bytes.load(Ordering::Relaxed);
+        let before = flushed();
         let is_written = self.store.checkpoint_once();
-        self.setting.progress.enter(Phase::Committing);
+        self.setting
+            .progress
+            .end_task((flushed() > before).then_some(Task::Flush));
         self.sabotage.after_checkpoint(&self.store, is_written);
         self.model.checkpoints += u64::from(is_written);
         is_written
@@ -765,7 +782,8 @@ impl World {
             true => script.large_bytes,
             false => random.index(usize::try_from(script.value_bytes).expect("small")),
         };
-        let mut entry = command(term, index, key, length);
+        let is_delete = self.delete_one_in.is_some_and(|one_in| random.one_in(one_in));
+        let mut entry = command(term, index, key, if is_delete { 0 } else { length });
         if script.members_one_in > 0 && random.one_in(script.members_one_in) {
             entry.payload = Payload::Membership(Box::new(membership(group, random.below(3))));
         }

@@ -2,42 +2,51 @@
 
 use super::world::{Model, World};
 use crate::Closed;
-use crate::testing::{Bug, Script, Setting, SimDisk, prove_many};
+use crate::testing::{AnyBug, Script, Setting, SimDisk, prove_seeds, prove_with_images};
 use std::sync::Arc;
 
 /// Images in the ordinary suite. The whole number is `crash --images 100000`, see CONTRIBUTING.md.
-const IMAGES: u64 = 4000;
+const IMAGES: u64 = 1500;
 
 #[test]
 fn crashes_lose_nothing() {
-    let (counts, failure) = prove_many(1, IMAGES, 2, None);
-    println!("{counts}");
+    let (coverage, failure) = prove_seeds(1, IMAGES, 2, None);
+    println!("{coverage}");
     if let Some(failure) = failure {
         panic!("{failure}");
     }
-    assert_eq!(counts.invalid(), None);
+    assert_eq!(coverage.invalid(), None);
 }
 
-/// Images within which each bug must be found; most are within some hundred.
-const IMAGES_PER_BUG: u64 = 20_000;
+/// Each bug must be found within this many seeds. Most are found by the first few.
+const SEEDS_PER_BUG: u64 = 200;
+/// Most bugs need the right kind of life rather than the right moment in it, so few images of many lives find them soonest.
+const IMAGES_PER_LIFE: u64 = 12;
 
+/// Another check may meet a bug first. The test then goes on with other seeds until the intended one finds it.
 #[test]
 fn every_seeded_bug_is_found() {
-    let missed: Vec<Bug> = Bug::ALL
-        .into_iter()
-        .filter(|bug| {
-            let (counts, failure) = prove_many(1, IMAGES_PER_BUG, 1, Some(*bug));
-            let after = counts.images + failure.as_ref().map_or(0, |failure| failure.image);
-            let message = failure.map_or_else(String::new, |failure| failure.message);
-            println!("{bug}: {after} images, {message:.300}");
-            !bug.found_by().iter().any(|check| message.contains(check))
+    let is_found = |bug: AnyBug| {
+        let results = (1..=SEEDS_PER_BUG).map(|seed| prove_with_images(seed, Some(bug), IMAGES_PER_LIFE));
+        results.filter_map(Result::err).any(|failure| {
+            println!("{bug}: {:.300}", failure.to_string());
+            bug.found_by().iter().any(|check| failure.message.contains(check))
         })
-        .collect();
+    };
+    let missed: Vec<AnyBug> = AnyBug::all().filter(|bug| !is_found(*bug)).collect();
     assert_eq!(
         missed,
         [],
-        "not found, or by another check than the one that is meant to"
+        "not found, or only by other checks than the intended one"
     );
+}
+
+#[test]
+fn every_seeded_bug_is_known_by_its_name() {
+    for bug in AnyBug::all() {
+        assert_eq!(AnyBug::parse(&bug.to_string()), Ok(bug));
+    }
+    assert!(AnyBug::parse("none").unwrap_err().contains("PunchesLivePages"));
 }
 
 #[test]

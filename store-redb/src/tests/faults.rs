@@ -1,8 +1,12 @@
 //! Every call to the disk fails once, in every way: the process ends with code 70, acknowledges nothing afterwards, and
-//! the next start finds everything acknowledged, whether or not the system went down with it.
+//! the next start finds everything acknowledged, whether or not the system went down with it. The short run
+//! takes a sample of the writes of redb's pages. A punch that finds the disk full is no failure.
 
 use super::is_thorough;
-use crate::testing::{Extent, Fault, Model, Moment, Progress, Script, Setting, SimDisk, World, run};
+use crate::testing::{
+    Background, Extent, Fault, Model, Moment, Operation, Phase, Progress, Random, Script, Setting, SimDisk,
+    World, downgrade, run,
+};
 use crate::{ExitReason, OpenError};
 use std::sync::{Arc, Mutex};
 
@@ -18,10 +22,15 @@ struct Lived {
     code: Option<i32>,
     /// Batches that were acknowledged when each call began.
     acknowledged: Arc<Mutex<Vec<usize>>>,
+    /// Whether the script merged runs and swept the file.
+    has_tidied: bool,
+    /// Each call, and what the node was doing.
+    calls: Arc<Mutex<Vec<(Phase, Operation)>>>,
 }
 
 impl Lived {
-    /// A fixed script that goes through everything: creation, laps of the ring, growth, checkpoints, a clean stop.
+    /// A fixed script that goes through everything: creation, laps of the ring, growth, checkpoints, merges,
+    /// sweeps, a conversion and a clean stop.
     fn play(disk: SimDisk) -> Lived {
         let mut lived = Lived {
             disk: Arc::new(disk),
@@ -29,9 +38,16 @@ impl Lived {
             opened: None,
             code: None,
             acknowledged: Arc::default(),
+            has_tidied: false,
+            calls: Arc::default(),
         };
         let (acknowledged, progress) = (Arc::clone(&lived.acknowledged), Arc::clone(&lived.progress));
-        lived.disk.watch(move |_: &Moment<'_>| {
+        let calls = Arc::clone(&lived.calls);
+        lived.disk.watch(move |moment: &Moment<'_>| {
+            calls
+                .lock()
+                .unwrap()
+                .push((progress.phase(), moment.operation.clone()));
             acknowledged.lock().unwrap().push(progress.acknowledged());
         });
         let ended = run(|| lived.steps());
@@ -64,11 +80,22 @@ impl Lived {
         };
         let mut world = World::open_with(Arc::clone(&self.disk) as _, Model::new(SEED), setting)?;
         self.opened = Some(world.model.clone());
-        for _ in 0..3 {
-            (0..8).for_each(|_| world.step());
+        let mut background = Background::new(Random::new(SEED));
+        for round in 0..3 {
+            for _ in 0..8 {
+                world.step();
+                background.step(&mut world);
+            }
             world.checkpoint();
+            background.finish(&world);
+            if round == 0 {
+                downgrade(world.store());
+            }
+            (0..3).for_each(|_| _ = world.tidy(true));
         }
         (0..3).for_each(|_| world.step());
+        let stats = world.store().run_stats();
+        self.has_tidied = stats.merges > 1 && stats.sweeps > 0;
         world.close();
         Ok(())
     }
@@ -105,14 +132,27 @@ impl Lived {
 fn every_failed_call_ends_the_process_and_loses_nothing() {
     let calm = Lived::play(SimDisk::new());
     assert_eq!(calm.code, None);
+    let kinds = calm.calls.lock().unwrap().clone();
+    let is_punch = |call: u64| matches!(kinds[call as usize], (Phase::Tidying, Operation::Clear(_)));
     let (calls, records) = (calm.disk.operations(), calm.progress.records());
-    for call in 0..calls {
-        let turn = (call % 4) as usize;
+    let punches = (0..calls).filter(|call| is_punch(*call)).count();
+    assert!(calm.has_tidied && punches > 8, "INVALID: {punches} punches");
+    // Most calls write one page of a commit, and differ little from their neighbours.
+    let is_page = |call: u64| matches!(&kinds[call as usize].1, Operation::Write(range) if range.start > 0);
+    let tried = (0..calls).filter(|call| is_thorough() || !is_page(*call) || call % 8 == 0);
+    for (number, call) in tried.enumerate() {
+        let turn = number % 4;
         let ways = if is_thorough() { 0..4 } else { turn..turn + 1 };
         for fault in &Fault::WITHOUT_POWER_CUT[ways] {
             let disk = SimDisk::new();
             disk.fail(call, *fault);
             let lived = Lived::play(disk);
+            if *fault == Fault::Full && is_punch(call) {
+                // The page keeps its blocks until the next sweep, and the node goes on.
+                assert_eq!(lived.code, None, "call {call} of {calls}");
+                lived.restart(&lived.progress.records(), call);
+                continue;
+            }
             let code = ExitReason::WriteFailed.code();
             assert_eq!(lived.code, Some(code), "call {call} of {calls}, {fault:?}");
             let acknowledged = lived.progress.acknowledged();
@@ -120,17 +160,18 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
             lived.restart(&records, call);
         }
     }
-    println!(
-        "{calls} calls, each failed in {} ways",
-        Fault::WITHOUT_POWER_CUT.len()
-    );
+    println!("{calls} calls, of which {punches} punch holes");
 }
 
 #[test]
 fn every_failed_read_ends_the_process_and_loses_nothing() {
     let calm = Lived::play(SimDisk::new());
     let (reads, records) = (calm.disk.reads(), calm.progress.records());
-    for read in (0..reads).step_by(if is_thorough() { 3 } else { 23 }) {
+    for read in (0..reads).step_by(if is_thorough() {
+        3
+    } else {
+        23.max(reads as usize / 40)
+    }) {
         let disk = SimDisk::new();
         disk.fail_read(read);
         let lived = Lived::play(disk);

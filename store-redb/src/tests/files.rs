@@ -35,8 +35,8 @@ fn a_cleanly_stopped_node_is_a_plain_redb_file() {
         model = world.close().1;
         let database = redb::ReadOnlyDatabase::open(&path).expect("stock redb opens it, without a repair");
         let transaction = database.begin_read().unwrap();
-        let data = transaction.open_table(crate::tables::DATA).unwrap();
-        assert!(data.len().unwrap() > 0);
+        let pages = transaction.open_table(crate::tables::PAGES).unwrap();
+        assert!(pages.len().unwrap() > 0);
     }
 }
 
@@ -175,7 +175,7 @@ fn a_newer_format_is_refused() {
     }
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(2)).unwrap_err();
     assert!(
-        matches!(error, OpenError::NewerFormat { found: 9, known: 2 }),
+        matches!(error, OpenError::NewerFormat { found: 9, known: 3 }),
         "{error}"
     );
     assert_eq!(error.code(), 73);

@@ -10,12 +10,12 @@ use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
 use crate::pair::open_redb;
 use crate::record::{HEADER_BYTES, Op, RecordHeader, parse};
 use crate::store::worker_of;
-use crate::tables::{CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE};
-use crate::testing::{Contents, Ended, SimDisk};
+use crate::tables::{CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE, OBJECTS, PAGES, PARTITIONS};
+use crate::testing::{Contents, Ended, SimDisk, downgrade};
 use crate::{Disk, ExitReason, Store};
 use multiraft::GroupId;
 use redb::{ReadableDatabase, ReadableTable};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -50,7 +50,8 @@ struct Everything {
     scans: BTreeMap<GroupId, Contents>,
 }
 
-/// A node that has everything: a log that lapped the ring, cold entries, data, chunks; killed.
+/// Returns a killed node that has everything: a log that lapped the ring, cold entries, runs with large values, and rows
+/// and chunks of format 2 that are not converted yet.
 fn node() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut world = World::open(Arc::clone(&disk) as _, Model::new(6)).unwrap();
@@ -58,6 +59,11 @@ fn node() -> Arc<SimDisk> {
         world.step();
     }
     world.checkpoint();
+    downgrade(world.store());
+    while world.store().run_stats().merges < 2 {
+        assert!(world.tidy(true));
+    }
+    assert!(world.store().run_stats().is_converting);
     for _ in 0..6 {
         world.step();
         world.settle();
@@ -257,15 +263,22 @@ fn rows(disk: &SimDisk) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     let (_, database) = open_redb(Guard::new().over(state), &options(WORKERS)).unwrap();
     let transaction = database.begin_read().unwrap();
     let mut rows = Vec::new();
-    for (name, table) in [("identity", IDENTITY_TABLE), ("data", DATA), ("chunks", CHUNKS)] {
+    for (name, table) in [
+        ("identity", IDENTITY_TABLE),
+        ("data", DATA),
+        ("chunks", CHUNKS),
+        ("partitions", PARTITIONS),
+    ] {
         for row in transaction.open_table(table).unwrap().iter().unwrap() {
             let (key, value) = row.unwrap();
             rows.push((name, key.value().to_vec(), value.value().to_vec()));
         }
     }
-    for row in transaction.open_table(GROUPS).unwrap().iter().unwrap() {
-        let (key, value) = row.unwrap();
-        rows.push(("groups", key.value().to_vec(), value.value().to_vec()));
+    for (name, table) in [("groups", GROUPS), ("objects", OBJECTS), ("pages", PAGES)] {
+        for row in transaction.open_table(table).unwrap().iter().unwrap() {
+            let (key, value) = row.unwrap();
+            rows.push((name, key.value().to_vec(), value.value().to_vec()));
+        }
     }
     for row in transaction.open_table(COLD).unwrap().iter().unwrap() {
         let (key, value) = row.unwrap();
@@ -298,7 +311,8 @@ fn places_of_rows(disk: &SimDisk) -> Vec<(String, u64)> {
 }
 
 fn find(page: &[u8], part: &[u8]) -> Option<usize> {
-    page.windows(part.len()).position(|window| window == part)
+    let mut windows = page.windows(part.len().max(1));
+    windows.position(|window| Some(&window[0]) == part.first() && window == part)
 }
 
 #[test]
@@ -307,12 +321,22 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
     let expected = known(&disk);
     let places = places_of_rows(&disk);
     let step = places.len().div_ceil(if is_thorough() { 3_000 } else { 800 });
-    // The identity row is too short to be met by chance.
-    let is_tried =
-        |(number, (what, _)): &(usize, (String, u64))| number % step == 0 || what.starts_with("identity");
+    // The rows of these tables are too few to be met by chance.
+    let is_tried = |(number, (what, _)): &(usize, (String, u64))| {
+        number % step == 0 || what.starts_with("identity") || what.starts_with("partitions")
+    };
     let tried = places.into_iter().enumerate().filter(is_tried);
     let tally = tally(&disk, &expected, tried.map(|(_, place)| place));
-    for table in ["identity", "groups", "cold", "data", "chunks"] {
+    for table in [
+        "identity",
+        "groups",
+        "cold",
+        "data",
+        "chunks",
+        "partitions",
+        "objects",
+        "pages",
+    ] {
         assert!(count(&tally, table, Event::Noticed) > 0, "{table}: {tally:?}");
     }
     for fate in [
@@ -329,24 +353,31 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
 /// A damaged branch sends walks to wrong pages: they may go back, and without a check for ever.
 #[test]
 fn a_flip_in_a_branch_ends_in_a_verdict() {
-    const BRANCH: u8 = 2;
     let disk = node();
     let expected = known(&disk);
-    let blocks = disk.blocks().into_iter().filter(|block| *block < LOG_AT);
-    let branches = blocks.filter(|block| {
-        let mut first = [0];
-        disk.read_at(*block, &mut first).unwrap();
-        first[0] == BRANCH
+    // Most pages of the file are free, so the scrubber names the branches that are in use. A start leaves these alone.
+    let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS)).unwrap();
+    let seen = super::scrub::pass(opened.store.engine()).unwrap();
+    let branches = ["pages branch", "cold branch", "data branch", "chunks branch"].map(|kind| {
+        let of_kind = seen.iter().filter(|(found, _)| found == kind);
+        let places: BTreeSet<u64> = of_kind.map(|(_, place)| place.start).collect();
+        assert!(!places.is_empty(), "INVALID: no {kind}");
+        places
     });
+    let branches = branches.into_iter().flatten();
     let used = |block: &u64| {
         let mut page = vec![0; BLOCK_BYTES as usize];
         disk.read_at(*block, &mut page).unwrap();
-        let length = page.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        // redb fills the rest of a page with zeros, or in a debug build with ones.
+        let length = page
+            .iter()
+            .rposition(|byte| ![0, 0xff].contains(byte))
+            .unwrap_or(0);
         *block..*block + length as u64
     };
     let bytes: Vec<u64> = branches.flat_map(|block| used(&block)).collect();
     assert!(bytes.len() > 100, "{} bytes of branches", bytes.len());
-    let step = bytes.len().div_ceil(if is_thorough() { 6_000 } else { 400 });
+    let step = bytes.len().div_ceil(if is_thorough() { 6_000 } else { 200 });
     let flips = bytes.iter().step_by(step);
     let tally = tally(&disk, &expected, flips.map(|offset| ("branch".into(), *offset)));
     for fate in [Event::Wrong, Event::Forgotten, Event::Misnamed] {

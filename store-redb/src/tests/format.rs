@@ -2,17 +2,19 @@
 //! A fixture is a node killed after one of everything, packed: its length, then gaps of zeros and runs of bytes. A new format gets a new fixture and keeps the old ones; `MAKE_FIXTURE=1` makes one that is not there.
 
 use super::node::{Node, kill, members, put, replica, split};
-use super::world::{IDENTITY, contents, options};
+use super::world::{IDENTITY, contents, options, run};
 use crate::codec::{Reader, put_varint};
 use crate::guard::Guard;
 use crate::limits::BLOCK_BYTES;
 use crate::offline::Medium;
 use crate::one_disk::{LOG_AT, LOG_RING_AT};
 use crate::pair::{identity_row, open_redb};
-use crate::testing::Random;
+use crate::tables::{CHUNKS, DATA};
+use crate::testing::{Random, assert_no_leaked_pages, tidy_step};
 use crate::{Cell, Disk, Disks, Offline, Section, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{EntryId, GroupId, Payload, RaftStorage, ReplicaId, Stamp};
+use redb::ReadableTableMetadata;
 use std::fmt::Write as _;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
@@ -59,6 +61,7 @@ fn one_of_everything() -> Arc<SimDisk> {
     node.bury(REMOVED, 101);
     node.commit();
     (0..3).for_each(|_| node.checkpoint());
+    node.tidy();
     node.write(PARENT, 3, &[split(CHILD, "m")], 0);
     node.commit();
     node.write(CHILD, 5, &[put("n", "5")], 0);
@@ -155,7 +158,11 @@ fn content_of(offline: &Offline, node: &Node) -> String {
     ] {
         writeln!(text, "{section:?}").unwrap();
         let mut take = |cells: Vec<(&'static str, Cell)>| {
-            let cells = cells.iter().map(|(name, cell)| format!("{name}={}", shown(cell)));
+            // The number of chunks depends on the format.
+            let cells = cells
+                .iter()
+                .filter(|(name, _)| *name != "chunks")
+                .map(|(name, cell)| format!("{name}={}", shown(cell)));
             writeln!(text, "  {}", cells.collect::<Vec<_>>().join(" ")).unwrap();
             ControlFlow::Continue(())
         };
@@ -216,12 +223,74 @@ fn expected() -> String {
 
 #[test]
 fn files_of_every_format_open_with_exactly_their_content() {
-    make_if_missing("format-2.pack");
-    for name in ["format-1.pack", "format-2.pack"] {
+    make_if_missing("format-3.pack");
+    for name in ["format-1.pack", "format-2.pack", "format-3.pack"] {
         let packed = std::fs::read(fixture(name)).unwrap();
         assert_eq!(content(&unpack(&packed)), expected(), "{name}");
         let offline = Offline::open_on(unpack(&packed)).unwrap();
         assert_eq!(offline.check().unwrap().1, Vec::<String>::new(), "{name}");
+    }
+}
+
+fn old_fixtures() -> [(&'static str, Vec<u8>); 2] {
+    ["format-1.pack", "format-2.pack"].map(|name| (name, std::fs::read(fixture(name)).unwrap()))
+}
+
+/// Asserts that a copy of the files has the expected content, and passes the offline check.
+fn assert_sound(disk: &SimDisk, when: &str) {
+    assert_eq!(content(&Arc::new(disk.kill())), expected(), "{when}");
+    let offline = Offline::open_on(Arc::new(disk.kill())).unwrap();
+    assert_eq!(offline.check().unwrap().1, Vec::<String>::new(), "{when}");
+}
+
+#[test]
+fn old_formats_keep_their_content_at_every_step_of_their_conversion() {
+    for (name, packed) in old_fixtures() {
+        let disk = unpack(&packed);
+        let node = Node::open(&disk);
+        assert!(
+            node.store.run_stats().is_converting,
+            "{name}: a start converts no rows"
+        );
+        let seen = node.seen();
+        while let Some(task) = tidy_step(&node.store, true) {
+            assert_eq!(node.seen(), seen, "{name}, after {task:?}");
+            assert_sound(&disk, &format!("{name}, after {task:?}"));
+        }
+        assert!(!node.store.run_stats().is_converting, "{name}");
+        let transaction = node.store.engine().begin_read().unwrap();
+        for table in [DATA, CHUNKS] {
+            assert!(
+                transaction.open_table(table).unwrap().is_empty().unwrap(),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_conversion_of_rows_may_be_cut_short_at_any_call() {
+    for (name, packed) in old_fixtures() {
+        let calm = unpack(&packed);
+        let begun = calm.operations();
+        let mut node = Node::open(&calm);
+        node.tidy();
+        for call in begun..calm.operations() {
+            let disk = unpack(&packed);
+            disk.fail_at(call);
+            let _ended = run(|| Node::try_open(&disk).map(|mut node| node.tidy()));
+            let disk = Arc::new(disk.crash(call));
+            assert_sound(&disk, &format!("{name}, call {call}"));
+            let mut node = Node::open(&disk);
+            node.tidy();
+            assert!(!node.store.run_stats().is_converting, "{name}, call {call}");
+            assert_no_leaked_pages(&node.store);
+            assert_eq!(
+                content(&kill(node, &disk)),
+                expected(),
+                "{name}, after call {call}"
+            );
+        }
     }
 }
 
@@ -244,7 +313,7 @@ fn disks([state, log]: &[Arc<SimDisk>; 2]) -> Disks {
 fn assert_not_taken_for_plain(state: &SimDisk) {
     if state.bytes().unwrap() <= LOG_AT {
         let (_, database) = open_redb(Guard::new().over(Arc::new(state.kill())), &options(1)).unwrap();
-        assert_eq!(identity_row(&database).unwrap()[..4], 2_u32.to_le_bytes());
+        assert_eq!(identity_row(&database).unwrap()[..4], 3_u32.to_le_bytes());
     }
 }
 
@@ -288,12 +357,12 @@ fn what_this_version_writes_reads_like_its_fixture() {
 fn a_file_of_a_newer_format_is_refused_by_name_and_left_alone() {
     let disk = unpack(&std::fs::read(fixture("format-1.pack")).unwrap());
     for slot in [LOG_AT, LOG_AT + BLOCK_BYTES] {
-        disk.write_durable(slot + 8, &3_u32.to_le_bytes()).unwrap();
+        disk.write_durable(slot + 8, &4_u32.to_le_bytes()).unwrap();
     }
     let before = pack(&disk);
     let error = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(1)).unwrap_err();
     assert_eq!(error.code(), 73);
-    assert!(error.to_string().contains("format 3"), "{error}");
+    assert!(error.to_string().contains("format 4"), "{error}");
     assert_eq!(Offline::open_on(Arc::clone(&disk) as _).unwrap_err().code(), 73);
     assert!(pack(&disk) == before);
 }

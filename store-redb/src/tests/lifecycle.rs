@@ -3,7 +3,8 @@
 use super::node::{Node, Seen, append, birth_of, kill, put, replica, rows, split};
 use super::world::{IDENTITY, Sink, options, run};
 use crate::committer::Committed;
-use crate::limits::{DELETED_ROWS_MAX, SNAPSHOTS_MAX, STAGED_BYTES_MAX};
+use crate::limits::{SNAPSHOTS_MAX, STAGED_BYTES_MAX};
+use crate::testing::{Task, assert_no_leaked_pages, stored_rows, tidy_step};
 use crate::{Disk, NoSnapshot, SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{
@@ -194,7 +195,12 @@ fn an_abandoned_staging_is_deleted_at_once_and_after_a_restart() {
     let mut node = Node::open(&disk);
     assert_eq!(rows_in_redb(&node), 4);
     node.tidy();
-    assert_eq!((rows_in_redb(&node), chunks_in_redb(&node)), (3, 0));
+    assert_eq!(rows_in_redb(&node), 3);
+    assert!(
+        node.store.run_stats().stored_bytes < 1000,
+        "the large value is gone"
+    );
+    assert_no_leaked_pages(&node.store);
     assert_eq!(node.group(PARENT), rows(FOUNDED));
 }
 
@@ -689,11 +695,11 @@ fn a_shared_slot_keeps_what_is_mapped() {
 
 /// What is dead is not stored: a start finds it by looking at what redb holds and rows map.
 #[test]
-fn deletion_goes_on_after_a_restart_in_bounded_slices() {
+fn deletion_goes_on_after_a_restart_at_any_step() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.commit();
-    let count = 2 * DELETED_ROWS_MAX + 100;
+    let count = 4000;
     for first in (0..count).step_by(50) {
         let commands: Vec<Bytes> = (first..first + 50)
             .map(|key| put(&format!("b{key}"), "v"))
@@ -709,16 +715,27 @@ fn deletion_goes_on_after_a_restart_in_bounded_slices() {
     node.bury(PARENT, 21);
     node.commit();
     node.checkpoint();
-    assert!(node.store.tidy_once());
-    let left = rows_in_redb(&node);
+    assert!(rows_in_redb(&node) > count);
+    let mut disk = kill(node, &disk);
+    let mut tasks = Vec::new();
+    for steps in 1..=3 {
+        let node = Node::open(&disk);
+        tasks.extend((0..steps).map_while(|_| tidy_step(&node.store, false)));
+        assert_eq!(node.group(CHILD), rows(RIGHT));
+        disk = kill(node, &disk);
+    }
     assert!(
-        left + DELETED_ROWS_MAX >= count && left > DELETED_ROWS_MAX,
-        "one slice went: {left}"
+        tasks.contains(&Task::Removal) && tasks.contains(&Task::Deletion),
+        "{tasks:?}"
     );
-    let mut node = Node::open(&kill(node, &disk));
-    assert_eq!(rows_in_redb(&node), left);
-    assert!(node.tidy() >= 2);
+    let mut node = Node::open(&disk);
+    node.tidy();
     assert_eq!(rows_in_redb(&node), RIGHT.len());
+    assert!(
+        node.store.run_stats().stored_bytes < 1000,
+        "their extents are gone"
+    );
+    assert_no_leaked_pages(&node.store);
     assert_eq!(node.group(CHILD), rows(RIGHT));
 }
 
@@ -866,6 +883,7 @@ fn a_power_cut_anywhere_in_a_long_life_loses_and_resurrects_nothing() {
             1,
             "after a cut at {operation} nothing is left behind"
         );
+        assert_no_leaked_pages(&node.store);
     }
 }
 
@@ -878,11 +896,7 @@ fn another_birth_of_a_living_replica_is_refused() {
 }
 
 fn rows_in_redb(node: &Node) -> usize {
-    count(node, crate::tables::DATA)
-}
-
-fn chunks_in_redb(node: &Node) -> usize {
-    count(node, crate::tables::CHUNKS)
+    stored_rows(&node.store)
 }
 
 fn cold_in_redb(node: &Node) -> usize {

@@ -17,6 +17,7 @@ mod offline;
 mod readers;
 mod reads;
 mod room;
+mod runs;
 mod scrub;
 mod space;
 mod threads;

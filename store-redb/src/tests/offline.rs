@@ -1,7 +1,9 @@
 //! Files looked at offline: what a kill, a clean stop and damage leave, and that looking changes nothing.
 
+use super::lone::Lone;
 use super::world::{Model, World};
 use crate::one_disk::{LOG_AT, LOG_RING_AT, MARKER_AT};
+use crate::testing::downgrade;
 use crate::{Cell, Cells, Closed, Disk, Offline, OpenError, Section, SimDisk};
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -59,7 +61,8 @@ fn a_sound_file_is_sound_and_stays_as_it_is() {
         let data = rows(&offline, Section::Data).unwrap().len() as u64;
         assert!(data > 0);
         assert_eq!(number(&found, "data_rows"), data);
-        assert_eq!(number(&offline.stats().unwrap(), "data_rows"), data);
+        let stored = number(&offline.stats().unwrap(), "data_rows");
+        assert!(stored >= data, "it includes tombstones and hidden rows");
         let groups = rows(&offline, Section::Groups).unwrap().len() as u64;
         assert_eq!(number(&found, "groups"), groups);
         let ops = rows(&offline, Section::Log).unwrap();
@@ -67,6 +70,21 @@ fn a_sound_file_is_sound_and_stays_as_it_is() {
         assert_eq!(offline.was_closed(), is_clean);
         assert!(bytes_of(&disk) == before, "looking changed the file");
     }
+}
+
+#[test]
+fn the_statistics_count_the_rows_exactly_where_none_is_hidden() {
+    let disk = Arc::new(SimDisk::new());
+    let mut lone = Lone::open(Arc::clone(&disk) as _).unwrap();
+    (0..30).for_each(|key| lone.write(key, 100));
+    lone.checkpoint();
+    let counts = || {
+        let stats = Offline::open_on(Arc::new(disk.kill())).unwrap().stats().unwrap();
+        ["data_rows", "unconverted_rows"].map(|name| number(&stats, name))
+    };
+    assert_eq!(counts(), [30, 0]);
+    downgrade(&lone.store);
+    assert_eq!(counts(), [30, 30]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::world::{IDENTITY, Sink, birth, options};
 use crate::testing::SimDisk;
-use crate::{Head, Store, WorkerState, WorkerStorage};
+use crate::{Head, Options, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
 use multiraft::{EntryId, GroupId, GroupRow, LogBatch, Membership, RaftStorage};
 use proptest::collection::vec;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-const GROUPS: [GroupId; 2] = [GroupId(5), GroupId(6)];
+pub(super) const GROUPS: [GroupId; 2] = [GroupId(5), GroupId(6)];
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -40,17 +40,21 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-struct Node {
-    store: Store,
+pub(super) struct Node {
+    pub(super) store: Store,
     storage: WorkerStorage,
-    state: WorkerState,
+    pub(super) state: WorkerState,
     applied: u64,
     is_frozen: bool,
 }
 
 impl Node {
     fn open() -> Node {
-        let store = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options(1))
+        Node::open_with(options(1))
+    }
+
+    pub(super) fn open_with(options: Options) -> Node {
+        let store = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options)
             .unwrap()
             .store;
         store.connect(vec![Arc::new(Sink::default())]);
@@ -70,7 +74,7 @@ impl Node {
         }
     }
 
-    fn freeze(&mut self) {
+    pub(super) fn freeze(&mut self) {
         self.store.want_checkpoint();
         let Some(cut) = self.storage.cut_wanted() else {
             return;
@@ -121,7 +125,7 @@ impl Node {
     }
 }
 
-fn begins(value: &[u8], head: &Head) -> bool {
+pub(super) fn begins(value: &[u8], head: &Head) -> bool {
     value.starts_with(&head.bytes) && head.length == value.len() && head.bytes.len() >= value.len().min(1024)
 }
 
@@ -252,4 +256,38 @@ fn what_comes_and_goes_among_removed_keys_does_not_make_scans_walk_over_them_aga
         walked_over <= 4 * KEYS as u64,
         "{walked_over} steps for {KEYS} scans"
     );
+}
+
+/// A queue whose front was deleted and checkpointed. No merge runs, so the tombstones stay in their runs.
+#[test]
+fn the_scan_of_a_queue_does_not_walk_over_stored_tombstones_again() {
+    const KEYS: usize = 1000;
+    let key = |number: usize| format!("{number:05}").into_bytes();
+    let checkpoint = |node: &mut Node| {
+        node.freeze();
+        assert!(node.store.checkpoint_once());
+    };
+    // With a backlog of 0, the queue is empty after each round.
+    for backlog in [0, 50] {
+        let mut node = Node::open();
+        (0..KEYS + backlog).for_each(|number| node.state.put(GROUPS[0], &key(number), Bytes::new()));
+        checkpoint(&mut node);
+        (0..KEYS).for_each(|number| node.state.delete(GROUPS[0], &key(number)));
+        checkpoint(&mut node);
+        assert_eq!(first(&node, 1).len(), backlog.min(1));
+        assert_eq!(node.state.walked_over(), KEYS as u64, "they are stored");
+        for front in KEYS..2 * KEYS {
+            node.state.put(GROUPS[0], &key(front + backlog), Bytes::new());
+            if front % 20 == 0 {
+                checkpoint(&mut node);
+            }
+            assert_eq!(first(&node, 1), [key(front)]);
+            node.state.delete(GROUPS[0], &key(front));
+        }
+        let walked_over = node.state.walked_over() - KEYS as u64;
+        assert!(
+            walked_over <= 2 * KEYS as u64,
+            "{walked_over} steps for {KEYS} scans, backlog {backlog}"
+        );
+    }
 }

@@ -67,7 +67,7 @@ fn a_full_memtable_leaves_no_room_until_it_is_checkpointed() {
     let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
     lone.commit_all("the birth");
     let before = lone.storage.room().memory_bytes;
-    assert_eq!(before, 64 << 10, "four times the limit");
+    assert_eq!(before, 48 << 10, "three times the limit");
     for key in 0..20_u64 {
         let value = Bytes::from(vec![0; 4096]);
         lone.state.put(GROUP, &key.to_be_bytes(), value);

@@ -4,13 +4,14 @@
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, options, run};
 use crate::engine::{Engine, lock};
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, SCRUB_READ_ATTEMPTS};
 use crate::offline::check_pages;
 use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
 use crate::options::Scrubbed;
 use crate::scrub::Scrub;
-use crate::testing::{Ended, Fault, Script, Setting, told};
+use crate::testing::{Ended, Fault, Script, Setting, downgrade, told};
 use crate::{Disk, ExitReason, Offline, Options, SimDisk, Store};
+use redb::ReadableTableMetadata;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 /// What a slice reads: little, so that a pass has many.
 const SLICE_BYTES: u64 = 3 * BLOCK_BYTES;
 
-/// A node that has everything, and runs: a log, cold entries, data in several levels, chunks.
+/// A node that has everything, and runs: a log, cold entries, runs, and rows and chunks of format 2.
 fn node() -> (Arc<SimDisk>, World) {
     let disk = Arc::new(SimDisk::new());
     let script = Script {
@@ -35,10 +36,14 @@ fn node() -> (Arc<SimDisk>, World) {
         ..Setting::default()
     };
     let mut world = World::open_with(Arc::clone(&disk) as _, Model::new(6), setting).unwrap();
-    while world.model.checkpoints < 8 || world.store().stats().spilled < 10 {
+    while world.model.checkpoints < 14 || world.store().stats().spilled < 10 {
         world.step();
     }
     world.checkpoint();
+    downgrade(world.store());
+    while world.store().run_stats().merges < 4 {
+        assert!(world.tidy(true));
+    }
     for _ in 0..6 {
         world.step();
         world.settle();
@@ -47,7 +52,7 @@ fn node() -> (Arc<SimDisk>, World) {
 }
 
 /// A whole pass. `Err`: it ended the node.
-fn pass(engine: &Engine) -> Result<Vec<(String, Range<u64>)>, Ended> {
+pub(super) fn pass(engine: &Engine) -> Result<Vec<(String, Range<u64>)>, Ended> {
     *lock(&engine.scrub) = Scrub::default();
     run(|| while !engine.scrub_once(SLICE_BYTES).is_last {})?;
     Ok(std::mem::take(&mut lock(&engine.scrub).seen))
@@ -77,6 +82,10 @@ fn a_pass_reads_everything_once_per_slice_and_counts() {
         "data branch",
         "data leaf",
         "chunks leaf",
+        "partitions leaf",
+        "objects leaf",
+        "pages branch",
+        "pages leaf",
         "allocator_state leaf",
         "log record",
     ] {
@@ -109,16 +118,20 @@ fn no_page_in_use_is_left_out() {
         "{read} pages of {held} were read"
     );
     let named = world.store().engine().begin_read().unwrap();
-    let table = named.open_table(crate::tables::DATA).unwrap();
-    let data = redb::ReadableTableMetadata::stats(&table).unwrap();
-    let of_data = pass(engine).unwrap();
-    let of_data: BTreeSet<u64> = of_data
-        .iter()
-        .filter(|(kind, _)| kind.starts_with("data "))
-        .map(|(_, place)| place.start)
-        .collect();
-    let expected = data.leaf_pages() + data.branch_pages();
-    assert_eq!(of_data.len() as u64, expected, "of the largest table, each page");
+    let tables = [
+        ("data ", named.open_table(crate::tables::DATA).unwrap().stats()),
+        ("pages ", named.open_table(crate::tables::PAGES).unwrap().stats()),
+    ];
+    let seen = pass(engine).unwrap();
+    for (table, stats) in tables {
+        let of_table = seen.iter().filter(|(kind, _)| kind.starts_with(table));
+        let places: BTreeSet<u64> = of_table.map(|(_, place)| place.start).collect();
+        let expected = stats
+            .map(|stats| stats.leaf_pages() + stats.branch_pages())
+            .unwrap();
+        assert!(expected > 2, "INVALID: {table}has {expected} pages");
+        assert_eq!(places.len() as u64, expected, "each page of {table}");
+    }
 }
 
 #[test]
@@ -151,7 +164,10 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
         disk.flip_bit(at, (at % 8) as u8);
     }
     println!("{tally:?}");
-    assert!(tally["data leaf"] >= 60 && tally["log record"] >= 40, "{tally:?}");
+    assert!(
+        tally["data leaf"] >= 60 && tally["pages leaf"] >= 60 && tally["log record"] >= 40,
+        "{tally:?}"
+    );
     assert!(pass(engine).is_ok(), "nothing is damaged any more");
 }
 
@@ -215,10 +231,10 @@ fn one_decayed_header_slot_is_written_again_and_two_end_the_node() {
     assert!(is_found(engine));
 }
 
-/// Another thread scrubs while checkpoints and the log overwrite what it reads.
+/// Another thread scrubs while checkpoints, merges and the log overwrite what it reads, and sweeps punch it.
 #[test]
 fn a_sound_file_under_load_gives_no_false_alarm() {
-    let checkpoints = if is_thorough() { 5_000 } else { 500 };
+    let checkpoints = if is_thorough() { 5_000 } else { 200 };
     let disk = Arc::new(SimDisk::new());
     let setting = Setting {
         script: Script {
@@ -251,6 +267,7 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
     };
     while is_short(&world) && !scrubber.is_finished() {
         world.step();
+        (0..2).for_each(|_| _ = world.tidy(true));
         if world.store().stats().ring_used_bytes > options(WORKERS).ring_bytes / 2 {
             world.checkpoint();
         }
@@ -263,6 +280,7 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
         stats.scrub_passes
     );
     assert_eq!(stats.scrub_errors, 0);
+    assert!(world.store().run_stats().sweeps > 0, "INVALID: no sweep");
     assert!(stats.scrub_passes >= 20, "INVALID: {} passes", stats.scrub_passes);
 }
 
@@ -399,4 +417,32 @@ fn a_write_that_failed_is_not_called_damage() {
     disk.fail(disk.operations(), Fault::Refused);
     engine.log.update(|_| {}).unwrap_err();
     assert_eq!(pass(engine).unwrap_err().reason, ExitReason::WriteFailed);
+}
+
+/// A failed read says nothing about what is stored, so it must not be called damage either.
+#[test]
+fn a_failed_read_is_retried_and_then_ends_the_node_with_code_70() {
+    let (disk, world) = node();
+    let engine = world.store().engine();
+    let failing_slice = || {
+        disk.fail_read(disk.reads());
+        run(|| engine.scrub_once(SLICE_BYTES).is_last)
+    };
+    // Every slice of a pass fails as often as it may, and then succeeds.
+    let mut is_last = false;
+    while !is_last {
+        for _ in 1..SCRUB_READ_ATTEMPTS {
+            is_last |= failing_slice().unwrap();
+        }
+        disk.fail_read(u64::MAX);
+        is_last |= engine.scrub_once(SLICE_BYTES).is_last;
+    }
+    assert_eq!(world.store().stats().scrub_passes, 1);
+    *lock(&engine.scrub) = Scrub::default();
+    for _ in 1..SCRUB_READ_ATTEMPTS {
+        assert!(!failing_slice().unwrap());
+    }
+    let ended = failing_slice().unwrap_err();
+    assert_eq!(ended.reason.code(), 70, "{}", ended.message);
+    assert_eq!(world.store().stats().scrub_errors, 0);
 }

@@ -4,7 +4,7 @@
 use clap::Parser;
 use std::process::ExitCode;
 use std::time::Instant;
-use store_redb::testing::{Bug, Counts, Failure, prove, prove_many};
+use store_redb::testing::{AnyBug, Coverage, Failure, prove_seed, prove_seeds};
 
 /// Crash proof of the store: recovers crash images and compares them with a model.
 #[derive(Debug, Parser)]
@@ -23,8 +23,8 @@ struct Arguments {
     #[arg(long, default_value_t = 2)]
     jobs: usize,
     /// Break something on purpose, to see it found.
-    #[arg(long, value_parser = Bug::parse)]
-    bug: Option<Bug>,
+    #[arg(long, value_parser = AnyBug::parse)]
+    bug: Option<AnyBug>,
 }
 
 fn main() -> ExitCode {
@@ -34,20 +34,23 @@ fn main() -> ExitCode {
         std::panic::set_hook(Box::new(|_| {}));
     }
     let started = Instant::now();
-    let (counts, failure) = match arguments.seed {
-        Some(seed) => match prove(seed, arguments.bug) {
-            Ok(counts) => (counts, None),
-            Err(failure) => (Counts::default(), Some(failure)),
+    let (coverage, failure) = match arguments.seed {
+        Some(seed) => match prove_seed(seed, arguments.bug) {
+            Ok(coverage) => (coverage, None),
+            Err(failure) => (Coverage::default(), Some(failure)),
         },
-        None => prove_many(arguments.first, arguments.images, arguments.jobs, arguments.bug),
+        None => prove_seeds(arguments.first, arguments.images, arguments.jobs, arguments.bug),
     };
     let seconds = started.elapsed().as_secs_f64();
-    println!("{counts}");
-    println!("{seconds:.1} s, {:.0} images/s", counts.images as f64 / seconds);
-    report(&arguments, &counts, failure)
+    println!("{coverage}");
+    println!(
+        "{seconds:.1} s, {:.0} images/s",
+        coverage.counts.images as f64 / seconds
+    );
+    report(&arguments, &coverage, failure)
 }
 
-fn report(arguments: &Arguments, counts: &Counts, failure: Option<Failure>) -> ExitCode {
+fn report(arguments: &Arguments, coverage: &Coverage, failure: Option<Failure>) -> ExitCode {
     if let Some(failure) = failure {
         let bug = arguments.bug.map_or(String::new(), |bug| format!(" --bug {bug}"));
         println!(
@@ -56,7 +59,7 @@ fn report(arguments: &Arguments, counts: &Counts, failure: Option<Failure>) -> E
         );
         return ExitCode::FAILURE;
     }
-    if let Some(why) = counts.invalid().filter(|_| arguments.seed.is_none()) {
+    if let Some(why) = coverage.invalid().filter(|_| arguments.seed.is_none()) {
         println!("INVALID: {why}");
         return ExitCode::FAILURE;
     }

@@ -1,0 +1,284 @@
+//! The work of the merge thread in the crash proof. This module takes its steps by chance, tells them apart, reads
+//! snapshots across them, and counts what a run has covered.
+
+use super::history::Contents;
+use super::random::Random;
+use super::world::{Phase, World};
+use crate::engine::lock;
+use crate::runs::{Access, Cursor, Direction, KeyRange, Value};
+use crate::tables::PAGES;
+use crate::{Snapshot, Store};
+use redb::ReadableTable;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::AddAssign;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// A kind of step that changes the stored runs or the space that they take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Task {
+    /// A checkpoint writes memtables as runs.
+    Flush,
+    /// The rows of a received snapshot are written.
+    Staging,
+    /// Runs are merged.
+    Merge,
+    /// A partition is split.
+    Split,
+    /// Two partitions are joined.
+    Join,
+    /// The rows that no group maps are removed from the runs.
+    Removal,
+    /// Objects that no version names are deleted. The next durable commit writes that.
+    Deletion,
+    /// Free pages are returned to the file system.
+    Sweep,
+    /// Rows of format 2 are moved into runs.
+    Conversion,
+}
+
+/// The tasks that a crash can interrupt. A deletion may write nothing to the disk.
+const INTERRUPTED: [Task; 8] = [
+    Task::Flush,
+    Task::Staging,
+    Task::Merge,
+    Task::Split,
+    Task::Join,
+    Task::Removal,
+    Task::Sweep,
+    Task::Conversion,
+];
+
+/// The work on sorted runs that a crash proof has covered.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunCounts {
+    /// The completed steps of each kind.
+    pub steps: BTreeMap<Task, u64>,
+    /// The images of a crash during a step of each kind.
+    pub images: BTreeMap<Task, u64>,
+    /// The images in which rows of format 2 were left.
+    pub converting: u64,
+    /// The images from during or after a sweep that passed redb's own integrity check.
+    pub checked: u64,
+    /// The snapshots that were read to their end, and during which runs were merged.
+    pub pinned: u64,
+}
+
+impl RunCounts {
+    /// Returns the reason why a run of this many `images` proves too little, if it does.
+    pub fn invalid(&self, images: u64) -> Option<String> {
+        let least = (images / 500).max(1);
+        let count = |counts: &BTreeMap<Task, u64>, task| counts.get(&task).copied().unwrap_or(0);
+        let tasks = INTERRUPTED.map(|task| (format!("{task:?}"), count(&self.images, task)));
+        let others = [
+            ("deletions", count(&self.steps, Task::Deletion)),
+            ("partly converted", self.converting),
+            ("checked after a sweep", self.checked),
+            ("snapshots across merges", self.pinned),
+        ];
+        let all = tasks
+            .into_iter()
+            .chain(others.map(|(name, count)| (name.to_string(), count)));
+        let rare: Vec<String> = all
+            .filter(|(_, count)| *count < least)
+            .map(|(name, count)| format!("{name}: {count}"))
+            .collect();
+        (!rare.is_empty()).then(|| format!("fewer than {least} of {}", rare.join(", ")))
+    }
+}
+
+impl AddAssign<&RunCounts> for RunCounts {
+    fn add_assign(&mut self, other: &RunCounts) {
+        for (ours, theirs) in [(&mut self.steps, &other.steps), (&mut self.images, &other.images)] {
+            for (task, count) in theirs {
+                *ours.entry(*task).or_default() += count;
+            }
+        }
+        self.converting += other.converting;
+        self.checked += other.checked;
+        self.pinned += other.pinned;
+    }
+}
+
+impl fmt::Display for RunCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "images/steps:")?;
+        for (task, steps) in &self.steps {
+            write!(f, " {task:?} {}/{steps}", self.images.get(task).unwrap_or(&0))?;
+        }
+        write!(
+            f,
+            "; {} images partly converted, {} checked by redb after a sweep; {} snapshots read across merges",
+            self.converting, self.checked, self.pinned
+        )
+    }
+}
+
+/// Takes one step of the merge thread, and returns its kind. Returns `None` if there was nothing to do.
+pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
+    let engine = &store.engine;
+    let observe = || {
+        let view = engine.runs.view().ok();
+        let unconverted = view.and_then(|view| Some(view.version.legacy.as_ref()?.start.clone()));
+        (store.run_stats(), unconverted, lock(&engine.remembered).commits)
+    };
+    let (before, unconverted, commits) = observe();
+    if !engine.tidy_once(is_idle) {
+        return None;
+    }
+    let (after, unconverted_after, commits_after) = observe();
+    Some(match () {
+        () if unconverted != unconverted_after => Task::Conversion,
+        () if after.merges > before.merges => Task::Merge,
+        () if after.staged_bytes > before.staged_bytes => Task::Staging,
+        () if after.sweeps > before.sweeps => Task::Sweep,
+        () if after.partitions > before.partitions => Task::Split,
+        () if after.partitions < before.partitions => Task::Join,
+        () if commits_after > commits => Task::Removal,
+        () => Task::Deletion,
+    })
+}
+
+/// Returns the number of stored keys that have a value, whether or not a group maps them.
+pub(crate) fn stored_rows(store: &Store) -> usize {
+    let runs = &store.engine.runs;
+    let version = Arc::clone(&runs.view().expect("the store is open").version);
+    let mut cursor = Cursor::new(&version, KeyRange::all(), Direction::Forward, Access::Bulk);
+    let mut rows = 0;
+    while cursor.advance(runs).expect("the disk works") {
+        rows += usize::from(cursor.value() != Value::Tombstone);
+    }
+    rows
+}
+
+/// Asserts that redb holds the pages of the objects that are in use, and no others. No step may be due.
+pub(crate) fn assert_no_leaked_pages(store: &Store) {
+    let transaction = store.engine.begin_read().expect("the store is open");
+    let pages = transaction.open_table(PAGES).expect("the table exists");
+    let rows = pages.iter().expect("the disk works");
+    let stored: usize = rows.map(|row| row.expect("the disk works").1.value().len()).sum();
+    let used = store.run_stats().stored_bytes;
+    assert_eq!(stored as u64, used, "[rows] the bytes in pages, and in objects");
+}
+
+impl World {
+    /// Takes one step of the merge thread. Returns `false` if there is nothing to do.
+    pub(crate) fn tidy(&mut self, is_idle: bool) -> bool {
+        self.setting.progress.enter(Phase::Tidying);
+        let task = tidy_step(&self.store, is_idle);
+        self.setting.progress.end_task(task);
+        self.lived.tidied += u64::from(task.is_some());
+        task.is_some()
+    }
+}
+
+/// Plays the merge thread and the sender of a snapshot beside a scripted node.
+#[derive(Debug)]
+pub(crate) struct Background {
+    random: Random,
+    /// The merge thread runs after one step of the node in this many. A slow one lets runs pile up.
+    tidy_one_in: u64,
+    sending: Option<Sending>,
+    /// See [`RunCounts::pinned`].
+    pub(crate) pinned: u64,
+}
+
+/// A snapshot that is being read.
+#[derive(Debug)]
+struct Sending {
+    snapshot: Snapshot,
+    expected: Arc<Contents>,
+    read: Contents,
+    /// The number of merges when it began.
+    merges: u64,
+}
+
+impl Background {
+    pub(crate) fn new(mut random: Random) -> Background {
+        Background {
+            tidy_one_in: [1, 2, 6][random.index(3)],
+            random,
+            sending: None,
+            pinned: 0,
+        }
+    }
+
+    /// Takes some steps of the merge thread, and reads a row of a snapshot, each by chance.
+    pub(crate) fn step(&mut self, world: &mut World) {
+        if self.random.one_in(self.tidy_one_in) {
+            for _ in 0..=self.random.below(4) {
+                if self.random.one_in(16) {
+                    let space = &world.store.engine.space;
+                    space.wants_sweep.store(true, Ordering::Relaxed);
+                }
+                world.tidy(self.random.one_in(8));
+            }
+        }
+        if self.sending.is_none() && self.random.one_in(8) {
+            self.begin_snapshot(world);
+        } else if self.random.one_in(24) {
+            self.finish(world);
+        } else if let Some(sending) = self.sending.as_mut().filter(|_| self.random.one_in(8)) {
+            sending.read(1);
+        }
+    }
+
+    fn begin_snapshot(&mut self, world: &World) {
+        let groups = world.running.iter().filter(|(_, running)| running.is_usual());
+        let logs: Vec<_> = groups
+            .filter_map(|(group, _)| Some((*group, world.log_of(*group)?)))
+            .collect();
+        // Before the first checkpoint, the attempt would only request one.
+        if logs.is_empty() || world.model.checkpoints == 0 {
+            return;
+        }
+        let (group, log) = logs[self.random.index(logs.len())];
+        self.sending = world.store.snapshot(group).ok().map(|snapshot| Sending {
+            expected: log.contents(snapshot.applied().index.0),
+            snapshot,
+            read: Contents::new(),
+            merges: world.store.run_stats().merges,
+        });
+    }
+
+    /// Reads the rest of the snapshot, and compares it with the state as of its last entry.
+    pub(crate) fn finish(&mut self, world: &World) {
+        let Some(mut sending) = self.sending.take() else {
+            return;
+        };
+        while sending.read(4096) {}
+        assert!(
+            sending.read == *sending.expected,
+            "[snapshot] {:?} has {} rows that differ from the {} expected ones",
+            sending.snapshot,
+            sending.read.len(),
+            sending.expected.len()
+        );
+        let has_merged = world.store.run_stats().merges > sending.merges;
+        self.pinned += u64::from(has_merged && !sending.read.is_empty());
+    }
+}
+
+impl Sending {
+    /// Reads the next rows. Returns `false` at the end.
+    fn read(&mut self, bytes_max: usize) -> bool {
+        let rows = super::world::run(|| self.snapshot.next_rows(bytes_max));
+        let rows = rows.unwrap_or_else(|mut ended| {
+            ended.message.insert_str(0, "[snapshot] ");
+            std::panic::resume_unwind(Box::new(ended))
+        });
+        let rows = rows.expect("[snapshot] nothing aborts it");
+        for (key, value) in &rows {
+            let is_next = self
+                .read
+                .last_key_value()
+                .is_none_or(|(last, _)| last[..] < key[..]);
+            assert!(is_next, "[snapshot] {key:?} is out of order");
+            self.read.insert(key.to_vec(), value.clone());
+        }
+        !rows.is_empty()
+    }
+}

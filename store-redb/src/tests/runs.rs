@@ -1,0 +1,268 @@
+//! Every form of read is compared with an ordered map, while flushes, merges, splits, joins, sweeps and conversions move the
+//! rows. The sizes are tiny, so a few thousand writes reach all of them, and the cache holds only a part of the data.
+
+use super::is_thorough;
+use super::reads::{GROUPS, Node, begins};
+use super::world::{Random, options};
+use crate::testing::{Task, assert_no_leaked_pages, downgrade, stored_rows, tidy_step};
+use crate::{Head, Options, WorkerState};
+use bytes::Bytes;
+use multiraft::LoadId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The loads after which a `try_` read must succeed. A scan's load grows eightfold each time.
+const LOADS_MAX: usize = 8;
+/// The operations between two changes of the share of deletes.
+const PHASE_OPERATIONS: u64 = 500;
+
+/// A store, and the maps that its groups must equal.
+struct Subject {
+    node: Node,
+    maps: [BTreeMap<Vec<u8>, Bytes>; 2],
+    random: Random,
+    keys: u64,
+    /// True if no other thread changes the runs or the cache.
+    is_alone: bool,
+}
+
+impl Subject {
+    fn new(seed: u64, is_alone: bool) -> Subject {
+        let mut random = Random::new(seed);
+        let options = Options {
+            memtable_bytes: [16 << 10, 64 << 10][random.index(2)],
+            cache_bytes: 4 << 20,
+            ..options(1)
+        };
+        Subject {
+            node: Node::open_with(options),
+            maps: Default::default(),
+            keys: [30, 200, 600][random.index(3)],
+            random,
+            is_alone,
+        }
+    }
+
+    /// Returns a key. Some are prefixes or direct successors of others, and some lie at the borders of the key space.
+    fn key(&mut self) -> Vec<u8> {
+        let number = self.random.below(self.keys);
+        let stem = format!("k{:03}", number / 4).into_bytes();
+        match (number, number % 4) {
+            (0, _) => Vec::new(),
+            (1, _) => vec![0xff; 20],
+            (_, 0) => stem,
+            (_, 1) => [&stem[..], &[0]].concat(),
+            (_, 2) => [&stem[..], &[0, 0, 0, 0]].concat(),
+            _ => [&stem[..], &[0xff; 40]].concat(),
+        }
+    }
+
+    fn put(&mut self, at: usize, key: Vec<u8>) {
+        let length = match self.random.below(40) {
+            0 => 3000 + self.random.index(9000),
+            1 => 1000 + self.random.index(2100),
+            2 => 0,
+            _ => self.random.index(200),
+        };
+        let words = (0..length.div_ceil(8)).flat_map(|_| self.random.any().to_le_bytes());
+        let value: Bytes = words.take(length).collect();
+        let (state, old) = (
+            &mut self.node.state,
+            self.maps[at].insert(key.clone(), value.clone()),
+        );
+        match self.random.below(4) {
+            0 => assert_eq!(state.replace(GROUPS[at], &key, value), old),
+            1 => assert_head(state.replace_head(GROUPS[at], &key, value), old.as_ref()),
+            _ => state.put(GROUPS[at], &key, value),
+        }
+    }
+
+    /// Deletes a key and some of its successors, which leaves gaps for scans to remember.
+    fn delete(&mut self, at: usize, key: Vec<u8>) {
+        let next = self.maps[at].range(key.clone()..).take(self.random.index(5));
+        let next: Vec<Vec<u8>> = next.map(|(key, _)| key.clone()).collect();
+        for key in next.into_iter().chain([key]) {
+            self.node.state.delete(GROUPS[at], &key);
+            self.maps[at].remove(&key);
+        }
+    }
+
+    /// Repeats a `try_` read after each of its loads.
+    fn retry<T>(&self, mut read: impl FnMut(&WorkerState) -> Result<T, LoadId>) -> T {
+        let Node { store, state, .. } = &self.node;
+        for _ in 0..if self.is_alone { LOADS_MAX } else { 1000 } {
+            let load = match read(state) {
+                Ok(found) => return found,
+                Err(load) => load,
+            };
+            assert!(state.loaded() < load && store.loads_waiting() == 1);
+            assert!(store.load_once());
+            assert_eq!(state.loaded(), load);
+        }
+        panic!("the read misses after each load");
+    }
+
+    fn check_key(&mut self, at: usize, key: &[u8]) {
+        let (group, expected) = (GROUPS[at], self.maps[at].get(key));
+        match self.random.below(4) {
+            0 => assert_eq!(self.node.state.get(group, key).as_ref(), expected),
+            1 => assert_eq!(self.retry(|state| state.try_get(group, key)).as_ref(), expected),
+            2 => assert_head(self.node.state.head(group, key), expected),
+            _ => assert_head(self.retry(|state| state.try_head(group, key)), expected),
+        }
+    }
+
+    /// Checks a scan in one of its six forms. The rows that it visits before a miss must be right, too.
+    fn check_scan(&self, at: usize, (start, end): (&[u8], Option<&[u8]>), limit: usize, form: u64) {
+        let is_inside = |key: &[u8]| start <= key && end.is_none_or(|end| key < end);
+        let mut expected: Vec<_> = self.maps[at].iter().filter(|(key, _)| is_inside(key)).collect();
+        if form % 3 == 1 {
+            expected.reverse();
+        }
+        expected.truncate(limit);
+        let group = GROUPS[at];
+        let visited = self.retry(|state| {
+            let mut visited = 0;
+            let mut visit = |key: &[u8], is_right: &dyn Fn(&Bytes) -> bool| {
+                let row = expected.get(visited);
+                let is_expected = row.is_some_and(|row| row.0 == key && is_right(row.1));
+                assert!(
+                    is_expected,
+                    "form {form}: {key:?} instead of {:?}",
+                    row.map(|row| row.0)
+                );
+                visited += 1;
+                match visited == limit {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            };
+            if form % 3 == 2 {
+                let visit = &mut |key: &[u8], head: &Head| visit(key, &|value| begins(value, head));
+                match form {
+                    2 => state.scan_heads(group, start, end, visit),
+                    _ => state.try_scan_heads(group, start, end, visit)?,
+                }
+            } else {
+                let visit = &mut |key: &[u8], found: &[u8]| visit(key, &|value| value == found);
+                match form {
+                    0 => state.scan(group, start, end, visit),
+                    1 => state.scan_back(group, start, end, visit),
+                    3 => state.try_scan(group, start, end, visit)?,
+                    _ => state.try_scan_back(group, start, end, visit)?,
+                }
+            }
+            Ok(visited)
+        });
+        assert_eq!(visited, expected.len(), "form {form} ended early");
+    }
+
+    /// Does one thing that a worker or the checkpoint thread does. Phases of growth and of deletion alternate.
+    fn operate(&mut self, number: u64) {
+        let (at, key) = (self.random.index(2), self.key());
+        let deletes = [3, 3, 35][(number / PHASE_OPERATIONS % 3) as usize];
+        match self.random.below(100) {
+            choice if choice < deletes => self.delete(at, key),
+            0..55 => self.put(at, key),
+            55..75 => self.check_key(at, &key),
+            75..92 => {
+                let end = Some(self.key()).filter(|_| !self.random.one_in(3));
+                let limit = [1, 3, 20, usize::MAX][self.random.index(4)];
+                let form = self.random.below(6);
+                self.check_scan(at, (&key, end.as_deref()), limit, form);
+            }
+            92..96 => self.node.freeze(),
+            _ => _ = self.node.store.checkpoint_once(),
+        }
+    }
+
+    /// Flushes and merges everything. Afterwards the file must hold the rows of the maps, and nothing else.
+    fn finish(&mut self) {
+        self.node.store.checkpoint_once();
+        self.node.freeze();
+        assert!(self.node.store.checkpoint_once());
+        while self.node.store.tidy_once() {}
+        for (at, form) in (0..2).flat_map(|at| (0..6).rev().map(move |form| (at, form))) {
+            self.check_scan(at, (&[], None), usize::MAX, form);
+        }
+        assert_eq!(
+            stored_rows(&self.node.store),
+            self.maps.iter().map(BTreeMap::len).sum()
+        );
+        assert_no_leaked_pages(&self.node.store);
+    }
+}
+
+fn assert_head(found: Option<Head>, expected: Option<&Bytes>) {
+    assert_eq!(found.is_some(), expected.is_some());
+    assert!(
+        found
+            .zip(expected)
+            .is_none_or(|(head, value)| begins(value, &head))
+    );
+}
+
+#[test]
+fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
+    let (mut tasks, mut loads) = (BTreeSet::new(), 0);
+    for seed in 0..if is_thorough() { 300 } else { 10 } {
+        println!("seed {seed}");
+        let mut subject = Subject::new(seed, true);
+        let tidy_one_in = [3, 10, 40][subject.random.index(3)];
+        for number in 0..4 * PHASE_OPERATIONS {
+            subject.operate(number);
+            if subject.random.one_in(tidy_one_in) {
+                tasks.extend(tidy_step(&subject.node.store, subject.random.one_in(4)));
+            } else if subject.random.one_in(2 * PHASE_OPERATIONS) {
+                downgrade(&subject.node.store);
+            }
+        }
+        subject.finish();
+        loads += subject.node.store.run_stats().loads;
+    }
+    for task in [
+        Task::Merge,
+        Task::Split,
+        Task::Join,
+        Task::Deletion,
+        Task::Sweep,
+        Task::Conversion,
+    ] {
+        assert!(tasks.contains(&task), "INVALID: only {tasks:?}");
+    }
+    assert!(loads > 100, "INVALID: {loads} loads");
+}
+
+/// Only a second thread lets a checkpoint add runs to a partition while that partition is merged or swept.
+#[test]
+fn every_read_equals_the_model_while_another_thread_merges() {
+    struct StopOnDrop<'s>(&'s AtomicBool);
+    impl Drop for StopOnDrop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    const MERGES_MIN: u64 = 20;
+    for seed in 0..if is_thorough() { 100 } else { 3 } {
+        let mut subject = Subject::new(seed, false);
+        let (engine, stop) = (Arc::clone(subject.node.store.engine()), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let merger = scope.spawn(|| {
+                while !stop.load(Ordering::Relaxed) {
+                    if !engine.tidy_once(true) {
+                        std::thread::yield_now();
+                    }
+                }
+            });
+            let _stop = StopOnDrop(&stop);
+            let is_enough =
+                |number| number >= 4 * PHASE_OPERATIONS && engine.run_stats().merges >= MERGES_MIN;
+            for number in (0..).take_while(|number| !is_enough(*number) && !merger.is_finished()) {
+                subject.operate(number);
+            }
+        });
+        subject.finish();
+    }
+}
