@@ -3,6 +3,7 @@
 
 use super::options::DiskKind;
 use std::fmt;
+use store_redb::testing::RunBug;
 
 /// A broken part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +22,12 @@ pub enum Bug {
     FileForgetsVotes,
     /// A store loses some rows of the applied state.
     FileLosesRows,
+    /// A read takes a row that is not in memory for absent.
+    ColdRowsSeemAbsent,
+    /// A merge of sorted runs drops tombstones whose keys are still in older runs.
+    MergeDropsTombstones,
+    /// The conversion of format 2 leaves out some rows.
+    ConversionSkipsRows,
     /// The state machine of one node skips some commands.
     MachineSkipsEntry,
     /// A checkpoint claims to reflect an older entry than it does: a restart applies twice.
@@ -135,7 +142,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 62] = [
+    pub const ALL: [Bug; 65] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -143,6 +150,9 @@ impl Bug {
         Bug::DiskLosesTail,
         Bug::FileForgetsVotes,
         Bug::FileLosesRows,
+        Bug::ColdRowsSeemAbsent,
+        Bug::MergeDropsTombstones,
+        Bug::ConversionSkipsRows,
         Bug::MachineSkipsEntry,
         Bug::CheckpointRunsAhead,
         Bug::UnionTallied,
@@ -215,6 +225,9 @@ impl Bug {
             | Bug::DiskReportsInstallsEarly => Some(DiskKind::Model),
             Bug::FileForgetsVotes
             | Bug::FileLosesRows
+            | Bug::ColdRowsSeemAbsent
+            | Bug::MergeDropsTombstones
+            | Bug::ConversionSkipsRows
             | Bug::ClockIsTrustedAtStart
             | Bug::SplitReusesIds
             | Bug::SplitMovesBorder
@@ -306,6 +319,15 @@ impl Bug {
             Bug::JointNeverLeft => Some(raft_core::testing::Bug::JointNeverLeft),
             Bug::OldSnapshotInstalled => Some(raft_core::testing::Bug::OldSnapshotInstalled),
             Bug::SleepsThroughLoss => Some(raft_core::testing::Bug::SleepsThroughLoss),
+            _ => None,
+        }
+    }
+
+    /// Returns the line of store-redb that is broken, if it is one.
+    pub(super) fn of_store(self) -> Option<RunBug> {
+        match self {
+            Bug::MergeDropsTombstones => Some(RunBug::DropsTombstones),
+            Bug::ConversionSkipsRows => Some(RunBug::ConversionSkipsRows),
             _ => None,
         }
     }

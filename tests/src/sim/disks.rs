@@ -9,6 +9,7 @@ use super::schedule::{Happening, Place};
 use super::world::World;
 use multiraft::{Completion, Control, Event, GroupWrite, Membership, NodeId, Payload, ReplicaId};
 use std::sync::atomic::Ordering;
+use store_redb::RunStats;
 
 /// Whose disk is slower than the others', in runs that have such a node.
 const SLOW_NODE: NodeId = NodeId(1);
@@ -82,6 +83,11 @@ impl World {
             Work::Sync => self.length_of_sync(node),
             Work::Checkpoint => self.rng.between(MS, 60 * MS),
             Work::Fetch => self.rng.between(50 * US, 2 * MS),
+            Work::Load => {
+                let most = self.rng.pick(&[200 * US, 200 * US, 2 * MS, 10 * MS]);
+                self.rng.between(20 * US, most)
+            }
+            Work::Tidy => self.rng.between(100 * US, 20 * MS),
         }
     }
 
@@ -110,6 +116,7 @@ impl World {
             self.totals.sync_failures += 1;
             return self.crash_one(place.node); // whatever the disk has of it: the process does not go on
         }
+        let before = (work == Work::Tidy).then(|| self.node(place.node).medium.run_stats());
         if !self.node(place.node).medium.end(place.worker, work) {
             let at = self.now + self.length(place.node, work);
             return self.schedule.push(at, Happening::Worked(place, work));
@@ -118,12 +125,23 @@ impl World {
             Work::Sync => self.totals.syncs += 1,
             Work::Checkpoint => self.totals.checkpoints += 1,
             Work::Fetch => self.totals.fetches += 1,
+            Work::Load => self.totals.loads += 1,
+            Work::Tidy => self.count_tidying(place.node, before.flatten()),
         }
         self.transcript.note(self.now, "disk", &[place.node.0], || {
             format!("{} {work:?} is done", place.node)
         });
         self.hand_out(place.node);
         self.set_to_work(place);
+    }
+
+    /// Counts what a step of the store's background work has done.
+    fn count_tidying(&mut self, node: NodeId, before: Option<RunStats>) {
+        if let Some((before, after)) = before.zip(self.node(node).medium.run_stats()) {
+            self.totals.run_merges += after.merges - before.merges;
+            self.totals.sweeps += after.sweeps - before.sweeps;
+            self.totals.conversions += u64::from(before.is_converting && !after.is_converting);
+        }
     }
 
     /// Workers hear what their disk has to tell.

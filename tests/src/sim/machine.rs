@@ -10,8 +10,8 @@ use super::rng::fold;
 use bytes::Bytes;
 use flotilla::descriptor::RangeDescriptor;
 use multiraft::{
-    CutId, Entry, EntryId, GroupId, Instant, Membership, NodeId, Payload, Queried, ReplicaId, SplitChild,
-    Stamp, StateMachine,
+    CutId, Entry, EntryId, GroupId, Instant, LoadId, Membership, NodeId, Payload, Queried, ReplicaId,
+    SplitChild, Stamp, StateMachine,
 };
 use std::collections::BTreeMap;
 use std::fmt;
@@ -263,6 +263,18 @@ impl Machine {
 impl StateMachine for Machine {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         self.lock().apply(group, entries, answers);
+    }
+
+    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
+        self.lock().prepare(group, entries)
+    }
+
+    fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
+        self.lock().try_query(group, query, stamp)
+    }
+
+    fn loaded(&mut self) -> LoadId {
+        self.lock().loaded()
     }
 
     fn split_off(&mut self) -> Vec<SplitChild> {

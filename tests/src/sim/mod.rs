@@ -103,6 +103,10 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
         options.merges = None;
     }
     options.hazards.provoke(settings.bug);
+    if settings.bug == Some(Bug::MergeDropsTombstones) {
+        // Seeds with much padding and frequent checkpoints are those in which merges leave old runs alone.
+        (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
+    }
     options.provoke_stuck(settings.bug.or(settings.faults_of));
     options.lie_on(settings.disk_kind(options.disk.kind));
     let is_placed = settings.bug.map(Bug::needs_placement).or(settings.placed);
@@ -115,7 +119,10 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
             raft_core::testing::with_extra_bug(raft_core::testing::ExtraBug::TimeoutResendsEntries, run)
                 .expect("panics are caught")
         }
-        None => run(),
+        None => match settings.bug.and_then(Bug::of_store) {
+            Some(bug) => store_redb::testing::with_run_bug(bug, run),
+            None => run(),
+        },
     };
     let panic = panic.filter(|_| !world.past.is_excused());
     let violation = panic.or_else(|| world.checkers.found.take());

@@ -16,8 +16,8 @@ use flotilla::metrics::{Identity, Metrics};
 use flotilla::split::{self, Split};
 use flotilla::view::View;
 use multiraft::{
-    CutId, Entry, EntryId, GroupId, Instant, NodeId, Payload, Queried, ReplicaId, RestoredGroup, SplitChild,
-    Stamp, StateMachine,
+    CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReplicaId, RestoredGroup,
+    SplitChild, Stamp, StateMachine,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -39,6 +39,9 @@ pub(super) fn metrics() -> Arc<Metrics> {
 
 /// More keys than any run uses.
 const KEYS_MAX: u8 = 40;
+
+/// The number of rows beside each key that padded writes fill once.
+const LASTING_ROWS: u8 = 4;
 
 /// A worker's state machine, and another look at its rows.
 pub(super) struct Product {
@@ -308,6 +311,25 @@ impl StateMachine for Product {
         }
     }
 
+    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
+        self.machine.prepare(group, entries)
+    }
+
+    fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
+        match self.bug {
+            Some(Bug::FrozenRangeAnswers) => Ok(self.query(group, query, stamp)),
+            Some(Bug::ColdRowsSeemAbsent) if group != GroupId::META => {
+                let queried = self.machine.try_query(group, query, stamp);
+                Ok(queried.unwrap_or_else(|_| Queried::Answer(kv::Answer::Nil.encode())))
+            }
+            _ => self.machine.try_query(group, query, stamp),
+        }
+    }
+
+    fn loaded(&mut self) -> LoadId {
+        self.machine.loaded()
+    }
+
     fn clock(&self, group: GroupId) -> Stamp {
         self.machine.clock(group)
     }
@@ -428,7 +450,9 @@ fn ended(payload: &[u8], answer: &[u8]) -> Option<GroupId> {
     }
 }
 
-/// A write as the log carries it. Padding makes it longer, not the value.
+/// Returns a write as the log carries it. Padding does not lengthen the key's list, but changes two rows beside it. One of them
+/// is written only once, so that the store has old runs that its merges leave alone. The other one is written and deleted by
+/// turns, so that there are tombstones.
 pub(super) fn write(command: Command, pad: usize) -> Bytes {
     let (key, number) = (keys::name(command.key), command.write.to_le_bytes());
     let append = kv::Command::Append {
@@ -439,14 +463,21 @@ pub(super) fn write(command: Command, pad: usize) -> Bytes {
     if pad == 0 {
         return append.encode();
     }
-    let nothing = [&key[..], &vec![0xa5; pad]].concat();
-    let steps = [
-        append.encode(),
-        kv::Command::Delete {
-            keys: vec![Slice(&nothing)],
-        }
-        .encode(),
-    ];
+    let lasting = [&key[..], &[0xa5, number[0] % LASTING_ROWS]].concat();
+    let (passing, padding) = ([&key[..], &[0xa6]].concat(), vec![0xa5; pad]);
+    let fill = kv::Command::Set {
+        key: Slice(&lasting),
+        value: Slice(&padding),
+        condition: kv::Condition::Absent,
+        lifetime: kv::Lifetime::Forever,
+        get: false,
+    };
+    let operation = match pad % 2 {
+        0 => kv::Operation::Put(Slice(&passing), Slice(&number)),
+        _ => kv::Operation::Delete(Slice(&passing)),
+    };
+    let operations = vec![operation];
+    let steps = [append, fill, kv::Command::Batch { operations }].map(|command| command.encode());
     let steps = steps.iter().map(|step| kv::Step::Write(Slice(step))).collect();
     let watched = Vec::new();
     kv::Command::Transaction { watched, steps }.encode()

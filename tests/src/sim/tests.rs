@@ -114,6 +114,8 @@ fn every_fault_happens(disk: DiskKind) {
     for (name, count) in counts {
         assert!(count > 0, "{RUNS} runs without {name}: {sum}");
     }
+    let of_store = [sum.loads, sum.run_merges, sum.sweeps, sum.conversions];
+    assert!(disk == DiskKind::Model || !of_store.contains(&0), "{sum}");
 }
 
 #[test]
@@ -195,6 +197,9 @@ finds! {
     a_lost_tail_breaks_leader_completeness: DiskLosesTail, "I5 leader completeness", 40;
     a_vote_that_a_node_file_forgot_is_missed_at_its_start: FileForgetsVotes, "what was durable is found again", 5;
     a_row_that_a_node_file_lost_breaks_linearizability: FileLosesRows, "linearizability", 10;
+    a_cold_row_that_seems_absent_breaks_linearizability: ColdRowsSeemAbsent, "linearizability", 10;
+    a_tombstone_that_a_merge_drops_breaks_state_machine_safety: MergeDropsTombstones, "state machine safety", 20;
+    a_row_that_a_conversion_skips_breaks_state_machine_safety: ConversionSkipsRows, "state machine safety", 20;
     a_skipped_entry_breaks_state_machine_safety: MachineSkipsEntry, "state machine safety", 20;
     an_entry_applied_twice_breaks_state_machine_safety: CheckpointRunsAhead, "state machine safety", 20;
     a_tally_over_the_union_breaks_the_commit_quorum: UnionTallied, "I5 commit needs a durable majority", 20;

@@ -35,6 +35,10 @@ pub(super) enum Work {
     Checkpoint,
     /// Cold entries are read.
     Fetch,
+    /// Rows that a worker waits for are read into the cache.
+    Load,
+    /// The store takes one step of merging, converting, deleting or sweeping.
+    Tidy,
 }
 
 /// A node's disk with the store on it. Survives its processes.
@@ -51,6 +55,10 @@ pub(super) trait Medium: fmt::Debug {
     fn end(&mut self, worker: usize, step: Work) -> bool;
     /// What a worker hears next. Everything durable is in the books before it is told, and nothing later is.
     fn tell(&mut self) -> Option<(usize, Completion)>;
+    /// Returns the figures of the store's sorted runs, if it has any.
+    fn run_stats(&self) -> Option<store_redb::RunStats> {
+        None
+    }
 }
 
 /// What a start found.

@@ -1,5 +1,6 @@
 //! The true medium: store-redb's own steps on a disk in memory. Records, checkpoints, recovery, the staging of snapshots,
-//! truncation, births and tombstones are production code; the world says when a step ends, and a crash cuts those under
+//! truncation, births, tombstones, loads, merges, sweeps and conversions are production code;
+//! the world says when a step ends, and a crash cuts those under
 //! way at any of their calls. What was not synced is then lost, torn or kept, in any order.
 //! Steps follow each other: what goes on beside a running checkpoint is left to the store's own tests.
 
@@ -15,8 +16,8 @@ use multiraft::{
 };
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
-use store_redb::testing::{Moment, Random, Remains, SimDisk};
-use store_redb::{ClusterId, ExitReason, Identity, Options, Store, WorkerStorage, divide};
+use store_redb::testing::{Moment, Random, Remains, SimDisk, downgrade};
+use store_redb::{ClusterId, ExitReason, Identity, Options, RunStats, Store, WorkerStorage, divide};
 
 /// Rows that a transaction deletes at once: few, so that deletions take several.
 const SLICE_ROWS: usize = 8;
@@ -26,6 +27,12 @@ const CRASHES_AT_START: u64 = 60;
 
 /// In permille of crashes: the system lives on, and with it what it cached.
 const KILLS: u64 = 400;
+
+/// In permille of starts: the rows are in format 2, and the store converts them while it runs.
+const DOWNGRADES: u64 = 200;
+
+/// The sizes of the cache that a process may have. The smaller one holds hardly a block, so most reads need a load.
+const CACHE_BYTES: [usize; 2] = [4 << 10, 1 << 20];
 
 /// Sizes of a store.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +58,18 @@ pub(in crate::sim) struct NodeFile {
     desk: Desk,
     is_syncing: bool,
     is_checkpointing: bool,
+    /// The loads whose end is scheduled.
+    loading: usize,
+    tidying: Tidying,
     rng: Rng,
+}
+
+/// The state of the store's background work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tidying {
+    Idle,
+    Due,
+    Scheduled,
 }
 
 /// What the store told, and what the workers asked for.
@@ -111,6 +129,8 @@ impl NodeFile {
             desk: Desk::default(),
             is_syncing: false,
             is_checkpointing: false,
+            loading: 0,
+            tidying: Tidying::Idle,
             rng,
         }
     }
@@ -119,12 +139,12 @@ impl NodeFile {
         self.store.as_ref().expect("the process is up")
     }
 
-    fn options(&self) -> Options {
+    fn options(&mut self) -> Options {
         Options {
             ring_bytes: self.sizes.ring_bytes,
             segment_bytes: self.sizes.ring_bytes / 4,
             memtable_bytes: self.sizes.memtable_bytes,
-            cache_bytes: 1 << 20,
+            cache_bytes: self.rng.pick(&CACHE_BYTES),
             slice_rows: SLICE_ROWS,
             entropy: || Ok(*b"0123456789abcdefsaltsalt"),
             fatal,
@@ -175,6 +195,10 @@ impl Medium for NodeFile {
     fn open(&mut self, workers: usize, sizes: Sizes) -> Found {
         (self.workers, self.sizes) = (workers, sizes);
         let (store, groups) = self.recover();
+        if !groups.is_empty() && self.rng.chance(DOWNGRADES) {
+            downgrade(&store);
+        }
+        (self.loading, self.tidying) = (0, Tidying::Due);
         let sinks = (0..workers).map(|worker| {
             let desk = self.desk.clone();
             Arc::new(Sink { desk, worker }) as _
@@ -254,6 +278,13 @@ impl Medium for NodeFile {
             self.store().seal();
             steps.push(Work::Sync);
         }
+        let waiting = self.store().loads_waiting();
+        steps.extend((self.loading..waiting).map(|_| Work::Load));
+        self.loading = waiting;
+        if self.tidying == Tidying::Due {
+            self.tidying = Tidying::Scheduled;
+            steps.push(Work::Tidy);
+        }
         steps
     }
 
@@ -271,11 +302,29 @@ impl Medium for NodeFile {
                 self.desk.lock().frozen = 0;
                 let is_written = self.store().checkpoint_once();
                 assert!(is_written, "every worker froze");
-                self.store().tidy_once();
+                if self.tidying == Tidying::Idle {
+                    self.tidying = Tidying::Due;
+                }
                 true
             }
             Work::Fetch => self.store().fetch_once(),
+            Work::Load => {
+                self.loading -= 1;
+                assert!(self.store().load_once(), "a load was waiting");
+                true
+            }
+            Work::Tidy => {
+                self.tidying = match self.store().tidy_once() {
+                    true => Tidying::Due,
+                    false => Tidying::Idle,
+                };
+                true
+            }
         }
+    }
+
+    fn run_stats(&self) -> Option<RunStats> {
+        Some(self.store().run_stats())
     }
 
     fn tell(&mut self) -> Option<(usize, Completion)> {
