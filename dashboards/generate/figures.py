@@ -88,7 +88,7 @@ LOG = dict(
 MEMTABLES = dict(
     title="Memtables in use",
     texts=(
-        "Applied writes that only memory and log hold. A checkpoint begins at 25 %; at 100 % writes are refused.",
+        "Applied writes that only memory and log hold. A checkpoint begins at 33 %. Writes are delayed from 67 %, and refused at 100 %.",
         "above 75 %.",
         "runbook FlotillaCheckpointsBehind.",
     ),

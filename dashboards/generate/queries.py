@@ -79,10 +79,10 @@ LEADS = 'flotilla_raft_groups{role="leader"} - on (instance) flotilla_meta_is_le
 REPLICAS = "sum by (instance) (flotilla_raft_groups)"
 CPU = rate("process_cpu_seconds_total")
 MEMORY = "process_resident_memory_bytes / (flotilla_memory_limit_bytes > 0)"
-ROOM = "clamp_min(flotilla_storage_free_bytes + flotilla_storage_reusable_bytes - flotilla_storage_needed_bytes, 0)"
+ROOM = "clamp_min(flotilla_storage_free_bytes - flotilla_storage_needed_bytes, 0)"
 DISK = f"1 - {ROOM} / (flotilla_storage_disk_bytes > 0)"
 LOG = "flotilla_storage_ring_used_bytes / flotilla_storage_ring_size_bytes"
-MEMTABLES = "flotilla_storage_memtable_bytes / (4 * flotilla_storage_memtable_limit_bytes)"
+MEMTABLES = "flotilla_storage_memtable_bytes / (3 * flotilla_storage_memtable_limit_bytes)"
 CERTIFICATE = "min by (instance) (flotilla_tls_certificate_expiry_timestamp_seconds) - time()"
 UPTIME = "time() - process_start_time_seconds"
 # Leaders tell it of their peers, so it is known also of a node that is down.

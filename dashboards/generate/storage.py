@@ -53,10 +53,63 @@ checkpoints = each_node("Checkpoints", (
     "runbook FlotillaCheckpointsBehind.",
 ), q.rate("flotilla_storage_checkpoints_total"), "ops")
 file = each_node("State file", (
-    "The size of state.redb. It never shrinks; freed pages are used again.",
+    "The length of state.redb. It includes holes, which take no disk space; *Stored data* shows the contents.",
     "one node far above the median, with as many replicas.",
     "docs/operations.md, \"Plan disk and memory\".",
 ), "flotilla_storage_file_bytes", "bytes")
+
+backlog = each_node("Merge backlog", (
+    "Bytes of sorted runs that are due to be merged.",
+    "a line that keeps rising: the disk or the CPU cannot keep up with the writes.",
+    "*Sorted runs*, *Writes throttled*.",
+), "flotilla_storage_merge_backlog_bytes", "bytes")
+runs = each_node("Sorted runs", (
+    "Runs in the partition that has the most. A read may have to look at each of them.",
+    "16 or more: writes are delayed. At 32 they are refused.",
+    "runbook FlotillaWritesThrottled.",
+), "flotilla_storage_runs_max", "short", limit=16)
+throttled = each_node("Writes throttled", (
+    "The share of the time for which the node delays log writes, because checkpoints or merges are behind.",
+    "above 25 % for longer than a burst of writes.",
+    "runbook FlotillaWritesThrottled.",
+), q.rate("flotilla_storage_throttled_seconds_total"), "percentunit", limit=0.25)
+NEW = f"{q.rate('flotilla_storage_flushed_bytes_total')} + {q.rate('flotilla_storage_staged_bytes_total')}"
+amplification = each_node("Write amplification", (
+    "Bytes written to the state file for each byte from checkpoints and snapshots, without the log. It is 1 while nothing is merged.",
+    "a lasting rise while the load stays the same. Single peaks are normal, because merges follow checkpoints.",
+    "the option `storage.memtable_bytes`: larger memtables need fewer merges.",
+), f"1 + {q.rate('flotilla_storage_merged_bytes_total')} / (({NEW}) > 0 or ({NEW}) + Inf)", "short")
+HITS, MISSES = (q.rate(f"flotilla_storage_cache_{kind}_total") for kind in ("hits", "misses"))
+cache_hits = each_node("Cache hits", (
+    "The share of reads of the state file that the block cache served. It is 100 % while nothing is read.",
+    "a drop while reads get slower: the data in use does not fit into the cache.",
+    "*Reads from the disk*, *Filters and indexes*; the option `storage.cache_bytes`.",
+), f"1 - {MISSES} / clamp_min({HITS} + {MISSES}, 1e-9)", "percentunit")
+loads = each_node("Reads from the disk", (
+    "Background reads for requests and writes whose data was not cached. The system's page cache may still serve them.",
+    "a line that is flat at the top while requests get slower: the disk's limit.",
+    "*Cache hits*; the option `storage.cache_bytes`.",
+), q.rate("flotilla_storage_loads_total"), "ops")
+summaries = each_node("Filters and indexes", (
+    "Memory for the filters and indexes of the sorted runs. It grows with the data, and leaves less for the block cache.",
+    "more than half of `storage.cache_bytes`.",
+    'docs/operations.md, "Plan disk and memory".',
+), "flotilla_storage_summary_bytes", "bytes")
+stored = each_node("Stored data", (
+    "Bytes in sorted runs, including overwritten and deleted data that no merge has removed yet.",
+    "one node far above the median, with as many replicas.",
+    "*Reclaimable space*.",
+), "flotilla_storage_stored_bytes", "bytes")
+reclaimable = each_node("Reclaimable space", (
+    "Garbage that merges will remove, and free pages that sweeps will return to the file system.",
+    "a large part of *Stored data* for more than some minutes.",
+    "*Merge backlog*; the node's log warns if its file system cannot take space back.",
+), "flotilla_storage_garbage_bytes + flotilla_storage_reusable_bytes", "bytes")
+converting = each_node("Converting to format 3", (
+    "1 while the node converts the data of an older version in the background.",
+    "1 for hours, or on a node whose disk is full.",
+    'docs/operations.md, "Upgrade a running cluster".',
+), "flotilla_storage_converting", "short")
 
 unreachable = each_node("Nodes that it cannot reach", (
     "Each node's own view.",
@@ -95,9 +148,12 @@ BOARD = board("storage", "Storage and network", "Why writes are slow or refused,
     "The way of a write",
     (7, stages, stages_p99, refused),
     (7, each_node(**figures.LOG_WRITES), written, checkpoints),
+    "Merges and cache",
+    (7, backlog, runs, throttled, amplification),
+    (7, cache_hits, loads, summaries, converting),
     "How full",
     (7, each_node(**figures.DISK), file, each_node(**figures.MEMORY)),
-    (7, each_node(**figures.LOG), each_node(**figures.MEMTABLES)),
+    (7, stored, reclaimable, each_node(**figures.LOG), each_node(**figures.MEMTABLES)),
     "Between nodes",
     (7, unreachable, round_trip, each_node(**figures.CLOCK), rejected),
     (7, sent, waiting, dropped),

@@ -407,27 +407,38 @@ tests:
               runbook_url: docs/runbooks.md#flotillacheckpointsbehind
       - {eval_time: 20m, alertname: FlotillaCheckpointsBehind}
 
-  - name: a fills up, c is nearly full; b fills too slowly, d has free pages, e is mostly empty
+  - name: a is throttled for long; b had a burst, c is throttled a little
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_storage_throttled_seconds_total{job="flotilla",instance="a"}', values: 0+30x22 660x10}
+      - {series: 'flotilla_storage_throttled_seconds_total{job="flotilla",instance="b"}', values: 0+55x8 440x24}
+      - {series: 'flotilla_storage_throttled_seconds_total{job="flotilla",instance="c"}', values: 0+6x32}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: FlotillaWritesThrottled}
+      - eval_time: 21m
+        alertname: FlotillaWritesThrottled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "a has been delaying writes for 15 minutes"
+              description: "Its checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
+              runbook_url: docs/runbooks.md#flotillawritesthrottled
+      - {eval_time: 30m, alertname: FlotillaWritesThrottled}
+
+  - name: a fills up, c is nearly full despite its free pages; b fills too slowly, e is mostly empty
     interval: 1m
     input_series:
       - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="a"}', values: 500-2x25 900x14}
-      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="a"}', values: 0x40}
       - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="a"}', values: 100x40}
       - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="a"}', values: 1000x40}
       - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="b"}', values: 500-0.5x40}
-      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="b"}', values: 0x40}
       - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="b"}', values: 100x40}
       - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="b"}', values: 1000x40}
       - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="c"}', values: 190x25 900x14}
-      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="c"}', values: 0x40}
+      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="c"}', values: 400x40}
       - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="c"}', values: 100x40}
       - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="c"}', values: 1000x40}
-      - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="d"}', values: 50x40}
-      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="d"}', values: 400x40}
-      - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="d"}', values: 100x40}
-      - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="d"}', values: 1000x40}
       - {series: 'flotilla_storage_free_bytes{job="flotilla",instance="e"}', values: 950-5x40}
-      - {series: 'flotilla_storage_reusable_bytes{job="flotilla",instance="e"}', values: 0x40}
       - {series: 'flotilla_storage_needed_bytes{job="flotilla",instance="e"}', values: 100x40}
       - {series: 'flotilla_storage_disk_bytes{job="flotilla",instance="e"}', values: 1000x40}
     alert_rule_test:

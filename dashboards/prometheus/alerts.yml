@@ -32,7 +32,7 @@ groups:
         expr: histogram_quantile(0.99, rate(flotilla_storage_commit_duration_seconds_bucket[5m]))
       # What may still be taken before growth is refused.
       - record: instance:flotilla_storage_room_bytes:sum
-        expr: flotilla_storage_free_bytes + flotilla_storage_reusable_bytes - flotilla_storage_needed_bytes
+        expr: flotilla_storage_free_bytes - flotilla_storage_needed_bytes
 
       # Nodes
 
@@ -236,6 +236,16 @@ groups:
           summary: "The checkpoints of {{ $labels.instance }} fall behind the writes"
           description: "Its log or its memtables are full, and writes wait or are refused."
           runbook_url: docs/runbooks.md#flotillacheckpointsbehind
+      - alert: FlotillaWritesThrottled
+        # Throttling is how a node absorbs a burst, so only a lasting one is reported.
+        expr: rate(flotilla_storage_throttled_seconds_total[5m]) > 0.25
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has been delaying writes for 15 minutes"
+          description: "Its checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
+          runbook_url: docs/runbooks.md#flotillawritesthrottled
       - alert: FlotillaDiskFillsUp
         # A load of data into a disk that is half empty is no news yet.
         expr: |

@@ -239,9 +239,9 @@ pub struct Storage {
     pub file_bytes: Gauge,
     /// Bytes free on the disk.
     pub free_bytes: Gauge,
-    /// Bytes that free pages of the state file add to them, as last counted.
+    /// Bytes that are free inside the state file, and that no sweep has returned yet.
     pub reusable_bytes: Gauge,
-    /// Bytes of both that must be there for the state to grow.
+    /// Bytes that must be free on the disk for the state to grow.
     pub needed_bytes: Gauge,
     /// 0: enough space; 1 and 2: the state may not grow; 3: nothing can be written.
     pub space_shortage: Gauge,
@@ -404,6 +404,7 @@ pub struct Metrics {
     pub log_dropped: Counter,
     pub(crate) cluster: cluster::Cluster,
     pub(crate) own: cluster::Own,
+    pub(crate) runs: runs::Runs,
 }
 
 impl Metrics {
@@ -426,6 +427,7 @@ impl Metrics {
             tls: maker.tls(),
             cluster: maker.cluster(),
             own: maker.own(),
+            runs: maker.runs(),
             log_dropped: maker.counter(
                 "flotilla_log_lines_dropped_total",
                 "Lines of the log dropped because nobody read standard error.",
@@ -757,16 +759,16 @@ impl Maker<'_> {
             checkpoints: self.counter("flotilla_storage_checkpoints_total", "Checkpoints made durable."),
             file_bytes: self.gauge(
                 "flotilla_storage_file_bytes",
-                "Bytes of the state file.",
+                "Length of the state file in bytes, including holes that take no disk space.",
             ),
             free_bytes: self.gauge("flotilla_storage_free_bytes", "Bytes free on the state file's disk."),
             reusable_bytes: self.gauge(
                 "flotilla_storage_reusable_bytes",
-                "Bytes in free pages of the state file. Counted only when the disk's free bytes do not suffice.",
+                "Bytes that are free inside the state file, and that no sweep has returned to the file system yet.",
             ),
             needed_bytes: self.gauge(
                 "flotilla_storage_needed_bytes",
-                "Free and reusable bytes that must be there for the state to grow: two checkpoints at worst.",
+                "Bytes that must be free on the disk for the state to grow: the next checkpoint and a reserve.",
             ),
             space_shortage: self.gauge(
                 "flotilla_storage_space_shortage",
@@ -925,6 +927,7 @@ fn count_buckets() -> Vec<f64> {
 pub(crate) mod cluster;
 #[cfg(test)]
 mod page;
+mod runs;
 pub(crate) mod tally;
 pub(crate) mod turns;
 

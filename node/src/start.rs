@@ -11,6 +11,7 @@ mod progress;
 mod runtime;
 mod signals;
 mod sinks;
+mod store_log;
 mod unjoined;
 mod workers;
 

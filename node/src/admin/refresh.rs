@@ -20,6 +20,7 @@ pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport
     links(metrics, transport);
     metrics.tls.note_refusals(&transport.stats().refusals);
     raise(&metrics.log_dropped, crate::log::dropped());
+    metrics.runs.export(&store.run_stats());
     let (stats, storage) = (store.stats(), &metrics.storage);
     storage.ring_used_bytes.set(stats.ring_used_bytes.cast_signed());
     storage.ring_size_bytes.set(stats.ring_bytes.cast_signed());

@@ -135,10 +135,8 @@ impl Overview {
             ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),
             clock_ahead_seconds: self.metrics.clock.ahead.get(),
             log_level: crate::log::level(),
-            room_bytes: (store.free_bytes != u64::MAX).then(|| {
-                let available = store.free_bytes.saturating_add(store.reusable_bytes);
-                available.saturating_sub(store.needed_bytes)
-            }),
+            room_bytes: (store.free_bytes != u64::MAX)
+                .then(|| store.free_bytes.saturating_sub(store.needed_bytes)),
             ..Stats::default()
         };
         stats.judged(self.node.0, &self.monitor.verdict())

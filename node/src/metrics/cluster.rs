@@ -158,7 +158,7 @@ impl Maker<'_> {
             ),
             memtable_limit: self.gauge(
                 "flotilla_storage_memtable_limit_bytes",
-                "With so many bytes in memtables a checkpoint begins; with four times as many, writes are refused.",
+                "Bytes in memtables at which a checkpoint begins. Writes are delayed at twice, and rejected at three times as many.",
             ),
             memory_limit: self.gauge(
                 "flotilla_memory_limit_bytes",

@@ -270,15 +270,19 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.memtable_bytes",
         form: SIZE,
         default: "128MiB",
-        doc: "Applied writes kept in memory before a checkpoint starts. Larger: fewer, cheaper checkpoints.",
+        doc: "Applied writes kept in memory before a checkpoint writes them to the state file. A larger value means fewer checkpoints \
+              and merges. Under load the node takes up to three times as much memory, and it keeps about 0.7 times as much disk \
+              space in reserve.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, 64 * 1024 * MIB).map(|n| o.storage.memtable_bytes = n),
     },
     OptionSpec {
         key: "storage.cache_bytes",
         form: SIZE,
-        default: "64MiB",
-        doc: "Page cache of the state file. Should hold its branch pages.",
+        default: "256MiB",
+        doc: "Memory for reading the state file. Filters and indexes take 1.5 bytes for each key and 0.3 % of the data, and the rest \
+              caches blocks. Blocks always get at least a quarter, so the node exceeds this size if filters and indexes need more \
+              than three quarters of it.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, TIB).map(|n| o.storage.cache_bytes = n),
     },
@@ -288,7 +292,7 @@ pub const TABLE: &[OptionSpec] = &[
         default: "128MiB",
         doc: "Log of each range that is kept for nodes which are down or slow; 0: everything. It comes on top of what this node needs \
               itself, and takes disk space. A node that needs more than is kept gets a snapshot of the range, so it should be more \
-              than is written to a range while a snapshot travels. docs/operations.md.",
+              than is written to a range while a snapshot travels. No log is kept while disk space is short. docs/operations.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, 1024 * TIB).map(|n| o.storage.kept_log_bytes = n),
     },

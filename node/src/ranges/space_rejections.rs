@@ -23,8 +23,8 @@ struct State {
 
 /// Returns `true` if `why`, the reason that a snapshot failed, says that the receiver lacks disk space.
 ///
-/// One text names too many snapshots or a short disk as alternatives, so it does not count. A node that sends it
-/// because of its disk also reports a full disk in its heartbeats.
+/// Older nodes send one text for both too many snapshots and a short disk, so it does not count. If the disk is the
+/// cause, their heartbeats report that.
 pub(crate) fn is_for_space(why: &str) -> bool {
     why.starts_with("refused") && why.contains("disk space") && !why.contains("too many snapshots")
 }

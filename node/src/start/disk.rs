@@ -48,7 +48,7 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
     let (files, begun) = (files(directory, log_dir), Instant::now());
     let unconverted = files.unconverted();
     if let Some(file) = &unconverted {
-        tracing::info!(node, file = %file.display(), "converting the node file to format 2; older versions cannot open it afterwards");
+        tracing::info!(node, file = %file.display(), "converting the node file into a state file and a log; older versions cannot open it afterwards");
     }
     let opened = Store::open_files(&files, identity, options)
         .map_err(|error| failure(&error, &files, directory, log_dir))?;

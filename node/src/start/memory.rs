@@ -11,10 +11,15 @@ const UNLIMITED: u64 = 1 << 62;
 const BASE: u64 = 48 * MIB;
 const PER_WORKER: u64 = 48 * MIB;
 
+/// The largest cache that redb gets beside the store's block cache.
+const REDB_CACHE_MAX: u64 = 32 * MIB;
+/// The buffers of one checkpoint and one merge.
+const BACKGROUND_BUFFERS: u64 = 32 * MIB;
+
 /// Bytes that a node takes under full load.
 #[derive(Debug, PartialEq, Eq)]
 struct Need {
-    /// When checkpoints fall behind, and the memtables hold four times their limit.
+    /// When checkpoints fall behind, and the memtables hold three times their limit.
     running: u64,
     /// A start reads what the log holds: as a rule two intervals between checkpoints, a quarter of the ring each.
     starting: u64,
@@ -24,8 +29,9 @@ impl Need {
     fn of(options: &NodeOptions) -> Need {
         let storage = &options.storage;
         let base = BASE + options.workers as u64 * PER_WORKER;
+        let caches = storage.cache_bytes + storage.cache_bytes.min(REDB_CACHE_MAX);
         Need {
-            running: base + storage.cache_bytes / 4 * 5 + storage.memtable_bytes * 5,
+            running: base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS,
             starting: base + storage.ring_bytes / 2,
         }
     }
@@ -47,8 +53,8 @@ pub(super) fn tell(options: &NodeOptions) {
             running_mib,
             starting_mib,
             limit_mib = limit / MIB,
-            "this node may need more memory than it is allowed, and be killed: lower storage.memtable_bytes for running, \
-             storage.ring_bytes for starting"
+            "this node may need more memory than it is allowed, and be killed: lower storage.memtable_bytes or \
+             storage.cache_bytes for running, storage.ring_bytes for starting"
         ),
     }
 }

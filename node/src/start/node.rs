@@ -52,6 +52,7 @@ use crate::start::progress::Progress;
 use crate::start::runtime::Runtime;
 use crate::start::signals::Wish;
 use crate::start::sinks;
+use crate::start::store_log::StoreLog;
 use crate::start::unjoined::{self, Patience};
 use crate::start::workers::ping;
 use crate::start::workers::{Frames, TracedSink, TracedStorage};
@@ -134,8 +135,13 @@ impl Node {
         }
         let _progress = starting("starting the workers and the gateways");
         let bootstrap = Bootstrap::find(&plan.options, &cluster_file, &opened.groups)?;
+        let store_log = StoreLog::begin(plan.options.node_id, &opened.store.run_stats());
         let core = Core::start(&plan, &metrics, opened, (bootstrap, cluster_file))?;
-        core.open_gateways(plan, &metrics).map(Some)
+        let node = core.open_gateways(plan, &metrics)?;
+        node.gateways
+            .handle()
+            .spawn(store_log.run(Arc::downgrade(&node.store)));
+        Ok(Some(node))
     }
 
     /// Groups that know a leader, and groups with a replica here.

@@ -1,0 +1,83 @@
+//! Logs the start and the end of the background conversion, and a file system that cannot take space back.
+
+use multiraft::NodeId;
+use std::sync::Weak;
+use std::time::{Duration, Instant};
+use store_redb::{RunStats, Store};
+
+/// How often the store's state is read.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The state of the store as it was last logged.
+pub(super) struct StoreLog {
+    node: u64,
+    /// When this process began to convert, if it is converting.
+    converting_since: Option<Instant>,
+    can_return_space: bool,
+}
+
+impl StoreLog {
+    /// Logs a conversion that is due. Call it before the store's threads start, or a short conversion goes unnoticed.
+    pub(super) fn begin(node: NodeId, stats: &RunStats) -> StoreLog {
+        if stats.is_converting {
+            tracing::info!(
+                node = node.0,
+                "converting the state file to format 3 in the background; older versions cannot open it any more"
+            );
+        }
+        StoreLog {
+            node: node.0,
+            converting_since: stats.is_converting.then(Instant::now),
+            can_return_space: true,
+        }
+    }
+
+    /// Runs until the store is closed.
+    pub(super) async fn run(mut self, store: Weak<Store>) {
+        while let Some(stats) = store.upgrade().map(|store| store.run_stats()) {
+            self.update(&stats);
+            tokio::time::sleep(INTERVAL).await; // pace: between two polls
+        }
+    }
+
+    fn update(&mut self, stats: &RunStats) {
+        let node = self.node;
+        if let Some(since) = self.converting_since.take_if(|_| !stats.is_converting) {
+            tracing::info!(node, took = ?since.elapsed(), "converted the state file to format 3");
+        }
+        if std::mem::replace(&mut self.can_return_space, stats.can_return_space) && !stats.can_return_space {
+            tracing::warn!(
+                node,
+                "the file system cannot punch holes into the state file, so deleting keys does not free disk space; \
+                 move the data directory to ext4, XFS or Btrfs"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Read, Seek};
+    use std::sync::Arc;
+
+    #[test]
+    fn each_change_is_logged_once() {
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        let subscriber = tracing_subscriber::fmt().with_writer(file.clone()).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            let mut stats = RunStats::default();
+            (stats.is_converting, stats.can_return_space) = (true, true);
+            let mut log = StoreLog::begin(NodeId(1), &stats);
+            log.update(&stats);
+            (stats.is_converting, stats.can_return_space) = (false, false);
+            log.update(&stats);
+            log.update(&stats);
+        });
+        let mut text = String::new();
+        (&*file).rewind().unwrap();
+        (&*file).read_to_string(&mut text).unwrap();
+        let counts = ["converting the", "converted the", "cannot punch"].map(|it| text.matches(it).count());
+        assert_eq!(counts, [1; 3], "{text}");
+    }
+}
