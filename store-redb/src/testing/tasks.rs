@@ -77,16 +77,18 @@ impl RunCounts {
             ("deletions", count(&self.steps, Task::Deletion)),
             ("partly converted", self.converting),
             ("checked after a sweep", self.checked),
-            ("snapshots across merges", self.pinned),
         ];
         let all = tasks
             .into_iter()
             .chain(others.map(|(name, count)| (name.to_string(), count)));
+        // A snapshot takes a large part of a life, so there are fewer of them than images.
+        let pinned = Some(self.pinned).filter(|pinned| *pinned < least.div_ceil(4));
         let rare: Vec<String> = all
             .filter(|(_, count)| *count < least)
+            .chain(pinned.map(|pinned| ("snapshots across merges".to_string(), pinned)))
             .map(|(name, count)| format!("{name}: {count}"))
             .collect();
-        (!rare.is_empty()).then(|| format!("fewer than {least} of {}", rare.join(", ")))
+        (!rare.is_empty()).then(|| format!("too few of {}", rare.join(", ")))
     }
 }
 

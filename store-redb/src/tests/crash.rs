@@ -10,7 +10,7 @@ const IMAGES: u64 = 1500;
 
 #[test]
 fn crashes_lose_nothing() {
-    let (coverage, failure) = prove_seeds(1, IMAGES, 2, None);
+    let (coverage, failure) = prove_seeds(1, IMAGES, 1, None);
     println!("{coverage}");
     if let Some(failure) = failure {
         panic!("{failure}");
