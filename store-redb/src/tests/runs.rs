@@ -92,7 +92,7 @@ impl Subject {
     /// Repeats a `try_` read after each of its loads.
     fn retry<T>(&self, mut read: impl FnMut(&WorkerState) -> Result<T, LoadId>) -> T {
         let Node { store, state, .. } = &self.node;
-        for _ in 0..if self.is_alone { LOADS_MAX } else { 1000 } {
+        for _ in 0..if self.is_alone { LOADS_MAX } else { 8 * LOADS_MAX } {
             let load = match read(state) {
                 Ok(found) => return found,
                 Err(load) => load,
@@ -100,6 +100,8 @@ impl Subject {
             assert!(state.loaded() < load && store.loads_waiting() == 1);
             assert!(store.load_once());
             assert_eq!(state.loaded(), load);
+            // Loads get a new version just before workers do, and cannot help a worker until the publication has ended.
+            drop(store.engine().writer());
         }
         panic!("the read misses after each load");
     }
