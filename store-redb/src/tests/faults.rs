@@ -3,6 +3,7 @@
 //! takes a sample of the writes of redb's pages. A punch that finds the disk full is no failure.
 
 use super::is_thorough;
+use crate::one_disk::MARKER_AT;
 use crate::testing::{
     Background, Extent, Fault, Model, Moment, Operation, Phase, Progress, Random, Script, Setting, SimDisk,
     World, downgrade, run,
@@ -133,7 +134,15 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
     let calm = Lived::play(SimDisk::new());
     assert_eq!(calm.code, None);
     let kinds = calm.calls.lock().unwrap().clone();
-    let is_punch = |call: u64| matches!(kinds[call as usize], (Phase::Tidying, Operation::Clear(_)));
+    let is_punch = |call: u64| match &kinds[..=call as usize] {
+        // The simulated disk also clears the end of a file that redb shortens.
+        [.., (_, Operation::SetLen(length)), (_, Operation::Clear(range))]
+            if *length == MARKER_AT + range.start =>
+        {
+            false
+        }
+        calls => matches!(calls.last(), Some((Phase::Tidying, Operation::Clear(_)))),
+    };
     let (calls, records) = (calm.disk.operations(), calm.progress.records());
     let punches = (0..calls).filter(|call| is_punch(*call)).count();
     assert!(calm.has_tidied && punches > 8, "INVALID: {punches} punches");
