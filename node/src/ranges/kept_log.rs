@@ -18,12 +18,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// How often the logs are truncated. Each round releases only entries that an earlier round saw applied, so a replica
-/// that is merely a few messages behind needs no snapshot.
+/// How often the logs are truncated.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long entries are kept if another node is short of space too. That node rejects snapshots, so the log is the only
-/// way for deletes to reach it, for example after a restart.
+/// How long applied entries are still kept, so that a replica that is only a moment behind needs no snapshot.
+const GRACE: Duration = Duration::from_secs(3);
+/// How long they are kept while a node with a full disk is away, for example for a restart. That node rejects
+/// snapshots, so the log is the only way for deletes to reach it.
 const FULL_PEER_GRACE: Duration = Duration::from_secs(60);
+/// A node is away if its last heartbeat is this old. It is less than [`GRACE`], so the node's entries are still there.
+const AWAY_AFTER: Duration = Duration::from_secs(2);
+/// The time that such a node gets to catch up after its return.
+const CATCH_UP: Duration = Duration::from_secs(10);
 /// The number of replicas whose status is requested at a time.
 const AT_ONCE: usize = 64;
 
@@ -40,24 +45,30 @@ impl LogTrimmer {
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut marks = Marks::default();
+        // The marks outlast a shortage, because at the limit it comes and goes with each checkpoint.
+        let (mut marks, mut awaited_until) = (Marks::default(), Instant::now());
         loop {
             interval.tick().await;
+            if self.is_full_peer_away() {
+                awaited_until = Instant::now() + CATCH_UP;
+            }
             let stats = self.store.upgrade().map(|store| store.stats());
-            match stats.filter(|stats| stats.space != Space::Ample) {
-                None => marks.0.clear(),
-                Some(stats) => {
-                    let grace = grace(self.is_peer_full(), stats.ring_used_bytes, stats.ring_bytes);
-                    self.trim(&mut marks, grace).await;
-                }
+            if let Some(stats) = stats.filter(|stats| stats.space != Space::Ample) {
+                let grace = grace(
+                    Instant::now() < awaited_until,
+                    stats.ring_used_bytes,
+                    stats.ring_bytes,
+                );
+                self.trim(&mut marks, grace).await;
             }
         }
     }
 
-    fn is_peer_full(&self) -> bool {
+    fn is_full_peer_away(&self) -> bool {
         let heartbeats = self.heartbeats.borrow();
         heartbeats.values().any(|heard| {
-            heard.condition.faults & Fault::FullDisk as u8 != 0 && heard.asked.elapsed() < FULL_PEER_GRACE
+            let is_full = heard.condition.faults & Fault::FullDisk as u8 != 0;
+            is_full && (AWAY_AFTER..FULL_PEER_GRACE).contains(&heard.asked.elapsed())
         })
     }
 
@@ -88,11 +99,14 @@ impl LogTrimmer {
     }
 }
 
-/// Returns how long applied entries are still kept. A ring that is half full is always emptied at once.
-fn grace(is_peer_full: bool, ring_used_bytes: u64, ring_bytes: u64) -> Duration {
-    match is_peer_full && ring_used_bytes < ring_bytes / 2 {
-        true => FULL_PEER_GRACE,
-        false => Duration::ZERO,
+/// Returns how long applied entries are still kept. A ring that is half full is emptied from the next round on.
+fn grace(is_full_peer_awaited: bool, ring_used_bytes: u64, ring_bytes: u64) -> Duration {
+    if ring_used_bytes >= ring_bytes / 2 {
+        Duration::ZERO
+    } else if is_full_peer_awaited {
+        FULL_PEER_GRACE
+    } else {
+        GRACE
     }
 }
 
@@ -115,16 +129,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_released_a_round_later_unless_a_full_peer_needs_them_and_the_ring_has_room() {
+    fn entries_are_released_soon_unless_a_full_peer_needs_them_and_the_ring_has_room() {
         let (mut marks, start) = (Marks::default(), Instant::now());
         let mut advance = |second, applied, grace| {
             let now = start + Duration::from_secs(second);
             marks.advance(GroupId(2), Index(applied), now, grace)
         };
         assert_eq!(advance(0, 10, grace(false, 0, 100)), None);
-        assert_eq!(advance(1, 20, grace(false, 0, 100)), Some(Index(10)));
+        assert_eq!(advance(1, 15, grace(false, 0, 100)), None);
+        assert_eq!(advance(3, 20, grace(false, 0, 100)), Some(Index(10)));
         assert_eq!(advance(60, 30, grace(true, 49, 100)), None);
-        assert_eq!(advance(61, 40, grace(true, 49, 100)), Some(Index(20)));
-        assert_eq!(advance(62, 50, grace(true, 50, 100)), Some(Index(40)));
+        assert_eq!(advance(63, 40, grace(true, 49, 100)), Some(Index(20)));
+        assert_eq!(advance(64, 50, grace(true, 50, 100)), Some(Index(40)));
     }
 }

@@ -5,10 +5,11 @@
 //! A disk is a tmpfs in a mount namespace of the test's own, which needs no privileges on most systems. Where it can not
 //! be had, the test says NOT RUN; `store-redb/src/tests/space.rs` proves the same rules on a simulated disk.
 
-use flotilla_tests::cluster::{Cluster, Node, flotilla, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::hash::{DefaultHasher, Hasher};
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -112,10 +113,17 @@ struct Load {
     stop: AtomicBool,
 }
 
+/// Returns a value that depends on the key, and that the store cannot compress.
 fn value_of(key: &str) -> String {
-    let mut value = format!("value-of-{key}-");
+    let (mut value, mut hasher) = (format!("value-of-{key}-"), DefaultHasher::new());
     while value.len() < VALUE_BYTES {
-        value.push_str(key);
+        hasher.write(key.as_bytes());
+        value.extend(
+            hasher
+                .finish()
+                .to_le_bytes()
+                .map(|byte| char::from(b'0' + byte % 64)),
+        );
     }
     value
 }
@@ -374,6 +382,100 @@ fn a_disk_that_somebody_else_fills_costs_no_acknowledged_write() {
     println!("{ends} of {BALLOONS} ended the node, {refused} writes were refused");
     assert!(ends > 0 || refused > 0, "INVALID: the disk was never full");
     assert_eq!(cluster.nodes[0].stop().code(), Some(0));
+    drop(cluster);
+    drop(disk);
+}
+
+#[test]
+fn full_disks_keep_no_log_for_a_node_that_is_down() {
+    if !may_mount("full_disks_keep_no_log_for_a_node_that_is_down") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disks = [1, 2].map(|id| Disk::mount(dir.path().join(format!("data-{id}")), "40m"));
+    let mut cluster = Cluster::start_in(dir, NODES, 1, &SMALL);
+    let (port, load) = (cluster.nodes[0].resp_port, Load::default());
+    wait_for_growth(&load, port, "at first");
+    wait_until("node 3 may stop", || {
+        let answer = ask(
+            cluster.dir.path(),
+            &cluster.nodes[0],
+            &["node", "safe-to-stop", "3"],
+        );
+        answer.status.success()
+    });
+    cluster.nodes[2].kill();
+    // The data is tiny. Its log is larger than the disks, but smaller than `storage.kept_log_bytes`.
+    let mut connection = connect(port).expect("a ready node takes connections");
+    let value: String = (0..50).map(|part| value_of(&part.to_string())).collect();
+    for _ in 0..450 {
+        wait_until("a write and a delete are taken", || {
+            let mut both = redis::pipe();
+            both.set("large", &value)
+                .del("large")
+                .exec(&mut connection)
+                .is_ok()
+        });
+    }
+    require_running(&mut cluster.nodes[..2]);
+    cluster.nodes[2].spawn();
+    wait_until("node 3 needs a snapshot", || {
+        cluster.nodes[2].metric("flotilla_raft_snapshots_installed_total") > 0.0
+    });
+    load.require_all_kept(port);
+    drop(cluster);
+    drop(disks);
+}
+
+#[test]
+fn a_move_that_does_not_fit_says_so_and_ends_when_there_is_space() {
+    if !may_mount("a_move_that_does_not_fit_says_so_and_ends_when_there_is_space") {
+        return;
+    }
+    let mut cluster = Cluster::unformed(2, 1);
+    let disk = Disk::mount(cluster.dir.path().join("data-2"), "32m");
+    cluster.nodes.iter_mut().for_each(|node| node.tell(&SMALL));
+    cluster.nodes[0].tell(&["--split-bytes=0"]);
+    cluster.nodes[0].spawn();
+    let say = |cluster: &Cluster, words: &str| {
+        let words: Vec<&str> = words.split(' ').collect();
+        let output = ask(cluster.dir.path(), &cluster.nodes[0], &words);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (output.status.success(), text)
+    };
+    for order in [
+        "init --timeout=60s",
+        "balance rules --replicas=1",
+        "balance pause",
+    ] {
+        wait_until(order, || say(&cluster, order).0);
+    }
+    let mut connection = connect(cluster.nodes[0].resp_port).expect("a ready node takes connections");
+    for key in 0..200 {
+        let mut set = redis::cmd("SET");
+        set.arg(key).arg(vec![b'x'; 100_000]);
+        wait_until("a write", || set.exec(&mut connection).is_ok());
+    }
+    cluster.nodes[1].spawn();
+    cluster.wait_ready();
+    let reason = "waiting for disk space on node 2";
+    wait_until("--wait names the reason", || {
+        say(&cluster, "range move-replica 2 --from=1 --to=2 --wait=3s")
+            .1
+            .contains(reason)
+    });
+    for command in ["ops ls", "range explain 2"] {
+        let (_, text) = say(&cluster, command);
+        assert!(text.contains(reason), "{command}: {text}");
+    }
+    let log = std::fs::read_to_string(&cluster.nodes[0].log).expect("a log");
+    assert_eq!(log.matches("for lack of disk space").count(), 1, "{log}");
+    disk.resize("128m");
+    wait_until("the move ends", || {
+        let (_, text) = say(&cluster, "ops ls");
+        text.lines()
+            .any(|line| line.contains("move-replica") && line.contains(" done "))
+    });
     drop(cluster);
     drop(disk);
 }

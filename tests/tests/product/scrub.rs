@@ -3,6 +3,7 @@
 
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::fs::OpenOptions;
+use std::hash::{DefaultHasher, Hasher};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -10,8 +11,14 @@ use std::path::Path;
 const KEYS: usize = 3_000;
 const VALUE_BYTES: usize = 1_000;
 
-fn value(key: usize) -> String {
-    format!("value-{key:06}-").repeat(VALUE_BYTES / 13)
+/// Returns random bytes, which the store cannot compress, so they can be found in its file.
+fn value(key: usize) -> Vec<u8> {
+    let mut hasher = DefaultHasher::new();
+    let next = |_| {
+        hasher.write_usize(key);
+        hasher.finish() as u8
+    };
+    (0..VALUE_BYTES).map(next).collect()
 }
 
 fn fill(port: u16) {
@@ -27,7 +34,7 @@ fn fill(port: u16) {
 }
 
 /// Flips a bit in every copy of a value in the state file. Returns how many there were.
-fn damage(path: &Path, value: &str) -> usize {
+fn damage(path: &Path, value: &[u8]) -> usize {
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -37,7 +44,7 @@ fn damage(path: &Path, value: &str) -> usize {
     let found: Vec<usize> = part
         .windows(value.len())
         .enumerate()
-        .filter(|(_, window)| *window == value.as_bytes())
+        .filter(|(_, window)| *window == value)
         .map(|(at, _)| at + value.len() / 2)
         .collect();
     for at in &found {
@@ -68,8 +75,10 @@ fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
     assert_eq!(node.metric("flotilla_storage_scrub_errors_total"), 0.0);
     assert!(node.metric("flotilla_storage_scrub_last_pass_seconds") > 0.0);
 
+    // A value may lie across two pages, so its start and its end are searched separately.
+    let value = value(7);
     assert!(
-        damage(&path, &value(7)) > 0,
+        damage(&path, &value[..32]) + damage(&path, &value[VALUE_BYTES - 32..]) > 0,
         "INVALID: the first keys are not in the state file yet"
     );
     let mut status = None;
