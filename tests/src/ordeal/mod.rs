@@ -21,6 +21,7 @@ mod redis;
 mod report;
 mod serving;
 mod settled;
+mod store_work;
 mod tuning;
 mod watchdog;
 mod workload;
@@ -167,7 +168,7 @@ pub fn run(plan: Plan) -> Report {
     failures.extend(read_everything(&record, &nemesis.cluster));
     failures.extend(nemesis.overtaken_writes());
     failures.extend(nemesis.deaths());
-    let checkpoints = nemesis.checkpoints();
+    let work = nemesis.store_work();
     let stored = nemesis.stored();
     watchdog.enter("the way of all replicas to their places", STEP_MAX);
     let settled = settled::settle(&nemesis.cluster, &moves);
@@ -193,7 +194,7 @@ pub fn run(plan: Plan) -> Report {
         splits: cuts.summary(),
         moved: moves.summary(),
         settled: settled.ok(),
-        checkpoints,
+        work,
         stored,
         lives,
         failures,
@@ -235,7 +236,7 @@ fn torment(
         let kind = nemesis.next_kind();
         watchdog.enter(kind.name(), STEP_MAX);
         let fault = strike_and_heal(plan, record, cuts, nemesis, kind);
-        nemesis.checkpoints();
+        nemesis.store_work();
         let is_over = fault.back.served.is_none();
         faults.push(fault);
         let mut failures = nemesis.deaths();
@@ -267,7 +268,7 @@ fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
         // Who split something has ids for the time without the meta group.
         cuts.wait(record.now(), NODES, UP_MAX);
     }
-    nemesis.checkpoints();
+    nemesis.store_work();
     let (began, before) = (record.now(), record.answered());
     let harm = nemesis.inject(kind);
     cuts.avoid(harm.down());

@@ -13,13 +13,13 @@ mod safety_checks;
 pub(super) use network::Gates;
 
 use super::Plan;
+use super::store_work::{StoreWork, WorkCounter};
 use super::tuning::tune;
 use crate::cluster::{Cluster, Links, Node, Preload};
 use crate::proxy::Faults;
 use crate::sim::Rng;
 use members::Lost;
 use network::Network;
-use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -238,7 +238,7 @@ pub(super) struct Nemesis {
     deck: Vec<Kind>,
     /// How often each node was started.
     starts: Vec<u64>,
-    checkpoints: Checkpoints,
+    work: WorkCounter,
     /// A node that runs with an empty disk, and the flag about other nodes that it was not told.
     emptied: Option<(usize, (&'static str, String))>,
     /// A node that is drained.
@@ -251,13 +251,6 @@ pub(super) struct Nemesis {
     ordered_keys: Vec<String>,
     /// Failures that were found while faults were injected or healed.
     dead: Vec<String>,
-}
-
-/// Checkpoints that were seen: each process counts its own, and takes the count with it.
-#[derive(Debug, Default)]
-struct Checkpoints {
-    sum: f64,
-    last: BTreeMap<usize, f64>,
 }
 
 /// A fault that holds.
@@ -300,7 +293,7 @@ impl Nemesis {
             guests: Vec::new(),
             rng,
             deck: Vec::new(),
-            checkpoints: Checkpoints::default(),
+            work: WorkCounter::default(),
             emptied: None,
             drained: None,
             lost: None,
@@ -416,18 +409,9 @@ impl Nemesis {
         harm.struck && stood_still && (met || !harm.kind.is_met())
     }
 
-    /// Checkpoints that all processes wrote, those apart that a process wrote between the last look and its end. Every node runs.
-    pub(super) fn checkpoints(&mut self) -> u64 {
-        let Checkpoints { sum, last } = &mut self.checkpoints;
-        for node in &self.cluster.nodes {
-            let count = node.metric("flotilla_storage_checkpoints_total");
-            let before = last.get(&node.id).copied().filter(|before| *before <= count);
-            if !count.is_nan() {
-                *sum += count - before.unwrap_or(0.0);
-                last.insert(node.id, count);
-            }
-        }
-        *sum as u64
+    /// Returns the work of all stores so far, except what a process did between the last call and its end.
+    pub(super) fn store_work(&mut self) -> StoreWork {
+        self.work.update(&self.cluster.nodes)
     }
 
     /// Bytes on the disk of the node that has least, without its log. Every node runs.

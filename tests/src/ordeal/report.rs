@@ -4,6 +4,7 @@ use super::lives::Lives;
 use super::mover::Moved;
 use super::nemesis::Kind;
 use super::probe::Comeback;
+use super::store_work::StoreWork;
 use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, nanos};
 use crate::history::{Ask, Judgement, Operation, Outcome, Verdict};
 use std::collections::BTreeMap;
@@ -44,8 +45,8 @@ pub struct Report {
     pub(super) moved: Moved,
     /// How long it took at the end until all replicas were in their places.
     pub(super) settled: Option<Duration>,
-    /// Checkpoints that nodes wrote while they ran.
-    pub(super) checkpoints: u64,
+    /// The background work that the stores did while they ran.
+    pub(super) work: StoreWork,
     /// Bytes on the disk of the node that has least, without its log.
     pub(super) stored: u64,
     /// What was seen of keys with a time to live.
@@ -117,8 +118,8 @@ impl Report {
                 return Some(format!("{done} operations `{kind}` were done: too few"));
             }
         }
-        if self.checkpoints < self.plan.checkpoints_min() {
-            return Some(format!("{} checkpoints were written: too few", self.checkpoints));
+        if let Some(why) = self.work.shortfall(self.plan.checkpoints_min()) {
+            return Some(why);
         }
         if self.stored < STORED_MIN {
             return Some(format!("a node has {} bytes on its disk: too few", self.stored));
@@ -310,8 +311,8 @@ impl Report {
         let stored = self.stored as f64 / f64::from(1 << 20);
         writeln!(
             f,
-            "{} checkpoints written by running nodes; {stored:.1} MiB or more on each disk",
-            self.checkpoints
+            "{} by running nodes; {stored:.1} MiB or more on each disk",
+            self.work
         )?;
         let Lives { seen, late, early } = self.lives;
         writeln!(

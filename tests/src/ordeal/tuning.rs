@@ -1,5 +1,5 @@
 //! What operators set differently: options of a node, drawn anew for each of its starts. Memtables and caches are small, so that
-//! checkpoints are written, and most of the state is read from the disk, while faults come.
+//! flushes, merges and sweeps run, and most of the state is read from the disk, while faults come.
 
 use crate::cluster::Node;
 use crate::sim::Rng;

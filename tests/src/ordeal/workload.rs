@@ -101,7 +101,14 @@ pub(super) fn value_bytes(key: u64, value: i64) -> Vec<u8> {
             let tail = usize::try_from(value.rem_euclid(256)).expect("below 256");
             // One in four takes up to 32 KiB: more than caches and memtables hold is written and read.
             let tail = if value % 4 == 0 { tail * 128 } else { tail };
-            format!("{value}:{}", "x".repeat(tail)).into_bytes()
+            // The tail is random text, because the store would compress a repeated letter to almost nothing.
+            let (mut bytes, mut rng) = (format!("{value}:").into_bytes(), Rng::new(value.cast_unsigned()));
+            let length = bytes.len() + tail;
+            while bytes.len() < length {
+                bytes.extend(rng.next().to_le_bytes().map(|byte| b'0' + byte % 64));
+            }
+            bytes.truncate(length);
+            bytes
         }
     }
 }
