@@ -161,8 +161,8 @@ fn is_refused_by(release: Release, binary: PathBuf, node: &mut Node) {
     wait_until("the earlier release exits", || node.has_ended());
     assert_eq!(node.bury().code(), Some(73), "{}", log(node));
     let reason = match release {
-        Release::E9c6b76 => "a newer version of flotilla ran here",
-        Release::C145072 => "has format 2, this version reads up to 1",
+        Release::E9c6b76 => "has format 3, this version reads up to 2",
+        Release::C145072 => "has format 3, this version reads up to 1",
     };
     assert!(log(node).contains(reason), "{}", log(node));
     node.binary = None;
