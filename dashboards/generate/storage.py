@@ -94,7 +94,7 @@ summaries = each_node("Filters and indexes", (
     "Memory for the filters and indexes of the sorted runs. It grows with the data, and leaves less for the block cache.",
     "more than half of `storage.cache_bytes`.",
     'docs/operations.md, "Plan disk and memory".',
-), "flotilla_storage_summary_bytes", "bytes")
+), "flotilla_storage_index_bytes", "bytes")
 stored = each_node("Stored data", (
     "Bytes in sorted runs, including overwritten and deleted data that no merge has removed yet.",
     "one node far above the median, with as many replicas.",

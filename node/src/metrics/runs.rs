@@ -33,7 +33,7 @@ const GAUGES: [Definition; 9] = [
         |stats| stats.merge_backlog_bytes,
     ),
     (
-        "flotilla_storage_summary_bytes",
+        "flotilla_storage_index_bytes",
         "Memory used by the filters and indexes of the sorted runs. It counts against storage.cache_bytes.",
         |stats| stats.summary_bytes,
     ),
