@@ -34,6 +34,10 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     fn bytes(&self) -> io::Result<u64>;
     /// Fills `out` from `offset`; reading past the end is an error.
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
+    /// Reads as `read_at` does, and hints that the bytes after `out` are not needed.
+    fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, out)
+    }
     /// As `read_at`, from the medium and not from a cache.
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.forget(offset..offset + out.len() as u64);
@@ -102,6 +106,8 @@ pub struct FileDisk {
     dsync: AtomicBool,
     /// Opened when it is needed; empty where the file system has no way past its cache.
     direct: OnceLock<Option<Direct>>,
+    /// A descriptor without read-ahead, opened when it is needed. Merges use the other one, and need its read-ahead.
+    scattered: OnceLock<Option<File>>,
 }
 
 impl FileDisk {
@@ -111,6 +117,7 @@ impl FileDisk {
             file,
             dsync: AtomicBool::new(true),
             direct: OnceLock::new(),
+            scattered: OnceLock::new(),
         }
     }
 
@@ -144,6 +151,13 @@ impl Disk for FileDisk {
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(out, offset)
+    }
+
+    fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let file = self
+            .scattered
+            .get_or_init(|| system::open_without_read_ahead(&self.file));
+        file.as_ref().unwrap_or(&self.file).read_exact_at(out, offset)
     }
 
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

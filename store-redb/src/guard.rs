@@ -174,6 +174,10 @@ impl Disk for Guarded {
         self.guard.read(|| self.disk.read_at(offset, out))
     }
 
+    fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.guard.read(|| self.disk.read_scattered(offset, out))
+    }
+
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.guard.read(|| self.disk.read_stored(offset, out))
     }

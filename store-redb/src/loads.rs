@@ -7,6 +7,7 @@
 use crate::engine::{Engine, lock};
 use crate::limits::LOAD_THREADS;
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange};
+use crate::state_file::READS_SCATTERED;
 use crate::tables::Broken;
 use multiraft::{Completion, LoadId};
 use std::collections::{BTreeSet, VecDeque};
@@ -135,8 +136,10 @@ impl Engine {
         loads.running.insert(id);
         self.wake_loader(loads);
         let began = Instant::now();
+        READS_SCATTERED.set(matches!(load, Load::Key { .. }));
         // The worker repeats the read, and reports any damage then.
         let _ = self.load(load);
+        READS_SCATTERED.set(false);
         self.counters.loads.fetch_add(1, Ordering::Relaxed);
         let mut loads = lock(&self.loads);
         loads.running.remove(&id);

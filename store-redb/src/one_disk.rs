@@ -92,6 +92,10 @@ impl Disk for Part {
         self.disk.read_at(self.at(offset), out)
     }
 
+    fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read_scattered(self.at(offset), out)
+    }
+
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_stored(self.at(offset), out)
     }

@@ -29,6 +29,8 @@ pub(crate) struct StateFile {
 thread_local! {
     /// This thread commits to redb. Others write some of its pages while they read.
     pub(crate) static COMMITS: Cell<bool> = const { Cell::new(false) };
+    /// This thread looks up single keys. A block that crosses two pages would otherwise start the system's read-ahead.
+    pub(crate) static READS_SCATTERED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// redb's header as it was written last. Pages of the commit that it names are not overwritten before it is.
@@ -172,7 +174,10 @@ impl StorageBackend for Backend {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.check(offset, out.len())?;
-        self.0.disk.read_at(offset, out)
+        match READS_SCATTERED.get() {
+            true => self.0.disk.read_scattered(offset, out),
+            false => self.0.disk.read_at(offset, out),
+        }
     }
 
     /// redb syncs after growth, before its header names the new length.

@@ -1,10 +1,14 @@
 //! The system calls that only Linux has, with fallbacks for other systems. Every caller copes with `Unsupported`.
 
 #[cfg(target_os = "linux")]
-pub(crate) use linux::{allocate, drop_from_cache, lower_priority, open_direct, punch_hole, write_durably};
+pub(crate) use linux::{
+    allocate, drop_from_cache, lower_priority, open_direct, open_without_read_ahead, punch_hole,
+    write_durably,
+};
 #[cfg(not(target_os = "linux"))]
 pub(crate) use portable::{
-    allocate, drop_from_cache, lower_priority, open_direct, punch_hole, write_durably,
+    allocate, drop_from_cache, lower_priority, open_direct, open_without_read_ahead, punch_hole,
+    write_durably,
 };
 
 #[cfg(target_os = "linux")]
@@ -31,6 +35,13 @@ mod linux {
             Mode::empty(),
         )
         .ok()
+    }
+
+    /// Opens the file once more, for reads at random places.
+    pub(crate) fn open_without_read_ahead(file: &File) -> Option<File> {
+        let file = File::open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
+        fadvise(&file, 0, None, Advice::Random).ok()?;
+        Some(file)
     }
 
     pub(crate) fn allocate(file: &File, range: Range<u64>) -> io::Result<()> {
@@ -74,6 +85,10 @@ mod portable {
     }
 
     pub(crate) fn open_direct(_: &File) -> Option<OwnedFd> {
+        None
+    }
+
+    pub(crate) fn open_without_read_ahead(_: &File) -> Option<File> {
         None
     }
 
