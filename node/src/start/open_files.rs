@@ -12,13 +12,12 @@ const KEPT: usize = 256;
 pub(crate) fn room_for_clients(wanted: usize, nodes: usize) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
-        let raised = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: maximum,
-                maximum,
-            },
-        );
+        // macOS rejects a soft limit above OPEN_MAX, whatever the hard limit is.
+        let current = match cfg!(target_os = "macos") {
+            true => Some(maximum.unwrap_or(u64::MAX).min(10_240)).max(current),
+            false => maximum,
+        };
+        let raised = setrlimit(Resource::Nofile, Rlimit { current, maximum });
         if let Err(error) = raised {
             tracing::debug!(%error, ?maximum, "the limit for open files stays as it is");
         }

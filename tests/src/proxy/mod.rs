@@ -31,7 +31,6 @@ mod tests;
 pub use faults::{Counts, Direction, Faults, Tally};
 
 use relay::{Lines, Relay, lock};
-use rustix::event::{EventfdFlags, eventfd};
 use rustix::fd::OwnedFd;
 use std::fmt;
 use std::net::SocketAddr;
@@ -52,7 +51,11 @@ impl Proxy {
     /// decides every draw: the n-th packet of a direction meets the same luck in every run.
     pub fn start(upstream: SocketAddr, seed: u64) -> Proxy {
         let lines = Lines::new(seed);
-        let stop = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).expect("an eventfd"));
+        // A socket that is connected to itself becomes readable when it is written to.
+        let stop = std::net::UdpSocket::bind("127.0.0.1:0").expect("a loopback socket");
+        stop.connect(stop.local_addr().expect("it is bound"))
+            .expect("a loopback address");
+        let stop = Arc::new(OwnedFd::from(stop));
         let relay = Relay::bind(upstream, Arc::clone(&stop), Arc::clone(&lines)).expect("a loopback socket");
         let address = relay.address().expect("a bound socket has an address");
         let thread = std::thread::Builder::new().name(format!("proxy-{}", upstream.port()));
@@ -119,7 +122,7 @@ impl fmt::Debug for Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        rustix::io::write(&self.stop, &1u64.to_ne_bytes()).expect("an eventfd counts up");
+        rustix::io::write(&self.stop, &1u64.to_ne_bytes()).expect("the stop signal is sent");
         let ended = self.thread.take().expect("dropped once").join();
         if !std::thread::panicking() {
             ended.expect("a proxy's thread does not panic");

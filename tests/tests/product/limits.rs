@@ -1,7 +1,7 @@
 //! What the system around a node lacks: open files, memory, a reader of the log.
 
 use flotilla_tests::cluster::{Cluster, PATIENCE, get, wait_until};
-use rustix::fs::{Mode, OFlags, mkfifoat};
+use rustix::fs::OFlags;
 use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -42,7 +42,8 @@ fn clients_beyond_the_open_files_hear_so_and_the_rest_goes_on() {
 
 /// A pipe that is full, and that nobody reads.
 fn stuck(at: &Path) -> File {
-    mkfifoat(rustix::fs::CWD, at, Mode::RUSR | Mode::WUSR).expect("a pipe");
+    let made = std::process::Command::new("mkfifo").arg(at).status();
+    assert!(made.expect("mkfifo runs").success());
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let mut pipe = OpenOptions::new()
         .read(true)

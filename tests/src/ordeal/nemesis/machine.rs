@@ -6,8 +6,16 @@ use crate::cluster::Wrong;
 use crate::ordeal::redis::connect;
 use crate::ordeal::{RANGES, UP_MAX};
 use redis::Commands;
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+#[cfg(target_os = "linux")]
+use rustix::process::prlimit;
+use rustix::process::{Pid, Resource, Rlimit};
 use std::net::TcpStream;
+
+/// Fails, because only Linux can change the limits of another process.
+#[cfg(not(target_os = "linux"))]
+fn prlimit(_: Option<Pid>, _: Resource, _: Rlimit) -> rustix::io::Result<Rlimit> {
+    Err(rustix::io::Errno::NOSYS)
+}
 
 /// Milliseconds that a clock may be set forward or back.
 const STEPS: [u64; 4] = [300, 3_000, 60_000, 3_600_000];
