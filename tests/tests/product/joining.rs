@@ -194,7 +194,11 @@ fn a_node_that_advertises_the_address_of_another_is_refused() {
     let refusal = format!("node 3 advertises {taken}, but node 2 answers at that address");
     assert!(log(&cluster.nodes[2]).contains(&refusal));
 
-    // The owner of the address is down.
+    // The owner of the address is down. Node 1 learns of a new member up to a second after it has joined.
+    wait_until("node 1 lists node 2", || {
+        let nodes = ask(cluster.dir.path(), &cluster.nodes[0], &["node", "ls"]).stdout;
+        String::from_utf8_lossy(&nodes).contains(&taken)
+    });
     cluster.nodes[1].kill();
     cluster.nodes[2].spawn();
     wait_until("the node says why it does not join", || {
