@@ -16,7 +16,7 @@ pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 /// After a turn has applied entries for this long, the remaining groups wait for the next turn, in which they go first.
 pub const APPLY_TIME_SOFT: Duration = Duration::from_millis(10);
 
-/// How many times a read, or a batch of committed entries, waits for a load from the disk. The next attempt blocks, so
+/// The number of times a read, or a batch of committed entries, waits for a load from the disk. The next attempt blocks, so
 /// that a cache that is too small cannot starve it.
 pub const LOAD_ROUNDS_MAX: u8 = 6;
 

@@ -50,7 +50,7 @@ struct Arriving {
 struct Query {
     query: Bytes,
     ticket: Ticket,
-    /// How many times it has waited for a load.
+    /// The number of times this read has waited for a load.
     rounds: u8,
 }
 

@@ -36,9 +36,9 @@ pub(crate) struct GroupLoads {
     awaited: Option<LoadId>,
     /// The last entry of the batch that was deferred last.
     batch_end: Index,
-    /// How many times that batch has waited.
+    /// The number of times the deferred batch has waited.
     rounds: u8,
-    /// How many more log writes are prefetched if none of them needs a load.
+    /// The number of further log writes that are prefetched if none of them needs a load.
     prefetches: u8,
 }
 

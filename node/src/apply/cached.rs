@@ -123,7 +123,7 @@ impl Local {
     /// Reads the rows that applying `entries` will read.
     pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry]) {
         if self.range.group == GroupId::META {
-            // Which rows a command reads depends on other rows, and the group is small.
+            // The rows that a command reads depend on other rows, and the group is small.
             return rows.prefetch(&[], None, META_BYTES_MAX);
         }
         let span = self.range.span();

@@ -27,7 +27,7 @@ const PULSE: u8 = 3;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a node that has not answered its first heartbeat is asked again.
 const GREETING_RETRY: Duration = Duration::from_millis(50);
-/// How long a node that has no usable time waits for an answer. Even a slow answer reveals a clock that is far off.
+/// The timeout of a greeting while the node has no usable time. Even a slow answer reveals a clock that is far off.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(8);
 /// How often it is written down how far the others' logs are.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);

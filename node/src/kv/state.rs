@@ -34,8 +34,8 @@ pub trait State {
         self.get(key).map(|row| (row.clone(), row.len()))
     }
 
-    /// Returns what `head` does, but counts as a read of the whole row against the limit of a transaction. Commands that
-    /// used to read the whole row use this, because their outcome must not change.
+    /// Returns what `head` does, but counts as a read of the whole row against the limit of a transaction. Nodes of
+    /// every version must agree on which transactions exceed that limit, so a command may read less but not be charged less.
     fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         self.head(key)
     }

@@ -18,11 +18,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// How often the logs are truncated.
+/// The interval between two truncations of the logs.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long applied entries are still kept, so that a replica that is only a moment behind needs no snapshot.
+/// The time for which applied entries are kept, so that a replica that is only a moment behind needs no snapshot.
 const GRACE: Duration = Duration::from_secs(3);
-/// How long they are kept while a node with a full disk is away, for example for a restart. That node rejects
+/// The time for which entries are kept while a node with a full disk is away, as in a restart. That node rejects
 /// snapshots, so the log is the only way for deletes to reach it.
 const FULL_PEER_GRACE: Duration = Duration::from_secs(60);
 /// A node is away if its last heartbeat is this old. It is less than [`GRACE`], so the node's entries are still there.

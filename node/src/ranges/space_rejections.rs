@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a rejection counts. The leader retries sooner, so a lasting shortage renews it.
+/// The time for which a rejection counts. The leader retries sooner, so a lasting shortage renews it.
 const RETENTION: Duration = Duration::from_secs(60);
 /// The shortest time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::sync::Weak;
 use std::time::{Duration, Instant};
 use store_redb::{RunStats, Store};
 
-/// How often the store's state is read.
+/// The interval between two reads of the store's state.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of the store as it was last logged.

@@ -373,7 +373,7 @@ fn every_known_bug_is_found_by_its_script() {
     }
 }
 
-/// The same bug is camunda#9820.
+/// Camunda had this bug, too (camunda#9820).
 #[test]
 fn a_timeout_that_resends_entries_is_found_by_its_script() {
     let path = directory().join("replication/entries_on_a_slow_link_are_sent_once.txt");
