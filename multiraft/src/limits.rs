@@ -13,12 +13,20 @@ pub const READS_BYTES_SOFT: usize = 8 << 20;
 /// The same after so much time.
 pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 
-/// After a turn has applied entries for this long, the remaining groups wait for the next turn, in which they go first.
+/// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups that were not
+/// served go first in that turn.
 pub const APPLY_TIME_SOFT: Duration = Duration::from_millis(10);
 
 /// The number of times a read, or a batch of committed entries, waits for a load from the disk. The next attempt blocks, so
 /// that a cache that is too small cannot starve it.
 pub const LOAD_ROUNDS_MAX: u8 = 6;
+
+/// The most entries that are prepared and applied as one batch. The rows of a longer batch could evict each other from
+/// the state machine's cache before they are used.
+pub(crate) const BATCH_ENTRIES_MAX: u32 = 512;
+
+/// From its second wait for a load on, a batch is divided by this number each time, and the rest of it is applied later.
+pub(crate) const BATCH_SHRINK_FACTOR: u32 = 4;
 
 /// A follower whose entries wait for loads takes no more appends while this many bytes are committed and not applied.
 pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
@@ -146,6 +154,10 @@ pub(crate) const SNAPSHOT_ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const ENTRY_ROOM_OVERHEAD: u64 = 128;
 
 const _: () = {
+    assert!(
+        BATCH_ENTRIES_MAX <= BATCH_SHRINK_FACTOR.pow(LOAD_ROUNDS_MAX as u32 - 1),
+        "the attempt that blocks covers a single entry"
+    );
     assert!(
         INBOX_REQUESTS_MAX <= WAITING_PER_GROUP_MAX,
         "a full inbox must fit into one idle group"

@@ -25,6 +25,7 @@ use crate::types::{
 };
 use crate::writes::Writes;
 use bytes::Bytes;
+use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,7 @@ pub struct Restored {
 /// Calls come in four kinds:
 /// * inputs: `step`, `tick`, `tick_ahead`, `campaign`, `propose`, `propose_stamp`, `propose_change`, `read`,
 ///   `transfer_leadership`, `offer`, `install`, `truncate`, `unreachable`, `defer_appends`, `resume_appends`,
-///   `defer_committed`, `resume_committed`
+///   `defer_committed`, `resume_committed`, `limit_committed`
 /// * completions: `on_durable`, `on_applied`, `on_checkpointed`, `on_fetched`, `on_snapshot_sent`
 /// * outputs: `ready`, `deadline`
 /// * questions: `status`, `is_leader`, `leader`, `membership`
@@ -131,6 +132,8 @@ pub(crate) struct Marks {
     pub(crate) handed: Index,
     /// Nothing is handed out until the host calls `resume_committed`.
     pub(crate) is_deferred: bool,
+    /// The most entries that are handed out next time: see `limit_committed`.
+    pub(crate) next_count_max: Option<NonZeroU32>,
     pub(crate) applied: Index,
     pub(crate) checkpointed: Index,
     /// Durable on every member, as far as known.
@@ -217,6 +220,7 @@ impl Replica {
                 commit: restored.commit,
                 handed: restored.applied,
                 is_deferred: false,
+                next_count_max: None,
                 applied: restored.applied,
                 checkpointed: restored.checkpointed,
                 replicated: restored.truncated.index,
@@ -457,6 +461,12 @@ impl Replica {
     /// Hands out committed entries again after [`Replica::defer_committed`], starting behind the last applied one.
     pub fn resume_committed(&mut self) {
         self.marks.is_deferred = false;
+    }
+
+    /// Hands out at most `count` entries the next time that any are handed out. The others follow in later calls of
+    /// [`Replica::ready`]. Handing out a backlog copies it, so a host that expects to defer most of it again sets a limit.
+    pub fn limit_committed(&mut self, count: NonZeroU32) {
+        self.marks.next_count_max = Some(count);
     }
 
     /// Lets go of the log up to `index` even where a member still needs it, which then needs a snapshot. What no
@@ -839,9 +849,12 @@ impl Replica {
 /// Parts of `ready`.
 impl Replica {
     fn take_committed(&mut self) -> Entries {
-        let through = self.committed_through();
+        let mut through = self.committed_through();
         if through <= self.marks.handed {
             return Entries::default();
+        }
+        if let Some(count) = self.marks.next_count_max.take() {
+            through = through.min(Index(self.marks.handed.0 + u64::from(count.get())));
         }
         let entries = self
             .log

@@ -33,6 +33,8 @@ pub(crate) struct Cache {
     pub(crate) queued: u64,
     /// The last load that has ended.
     pub(crate) loaded: u64,
+    /// The number of entries in each call of `prepare`.
+    pub(crate) prepared: Vec<usize>,
 }
 
 #[cfg(test)]
@@ -128,6 +130,7 @@ impl StateMachine for Tally {
 
     #[cfg(test)]
     fn prepare(&mut self, _group: GroupId, entries: &[Entry]) -> Result<(), crate::LoadId> {
+        self.cache.prepared.push(entries.len());
         entries.iter().try_for_each(|entry| match &entry.payload {
             Payload::Command(_, command) => self.cache.read(command),
             _ => Ok(()),

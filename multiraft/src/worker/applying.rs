@@ -1,22 +1,37 @@
 //! Applies committed entries without waiting for the disk, and within a time limit for each turn.
 //!
+//! * **Batches.** A group's entries are prepared and applied in batches of at most [`BATCH_ENTRIES_MAX`], so that the rows
+//!   of a batch fit into the state machine's cache together.
 //! * **Loads.** [`StateMachine::prepare`] starts the reads that a batch of entries needs. If it reports a load, the batch goes
 //!   back to its replica until the load has ended, and other groups continue. The next round covers only that same batch, so
 //!   newer entries cannot starve it. A read that needs a load waits in its group's `Waiters` in the same way.
+//! * **Shrinking.** A batch that misses again may be evicting its own rows, so it shrinks with each further round. The attempt
+//!   after [`LOAD_ROUNDS_MAX`] rounds blocks, and it covers a single entry.
 //! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so that the loads
-//!   overlap with replication. A group whose rows are all in memory does not pay for that.
+//!   overlap with replication. A group whose rows are all in memory does not pay for that. Entries more than one
+//!   batch beyond the applied state are not prefetched, because their rows could be evicted before they are used.
 //! * **Backlog.** A leader's unapplied entries are bounded by the proposals that may wait. A follower with a slow disk
 //!   stops taking appends at [`UNAPPLIED_BYTES_MAX`].
-//! * **Time.** After [`APPLY_TIME_SOFT`], the remaining groups wait for the next turn, which starts with them.
+//! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the groups that
+//!   were not served.
 
 use super::{Clock, Worker, mark_dirty, touch};
-use crate::limits::{APPLY_TIME_SOFT, LOAD_ROUNDS_MAX, PREFETCHED_WRITES, UNAPPLIED_BYTES_MAX};
+use crate::limits::{
+    APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, BATCH_SHRINK_FACTOR, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
+    UNAPPLIED_BYTES_MAX,
+};
 use crate::machine::{LoadId, SplitChild, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::types::{Entries, Entry, GroupId, Index};
 use raft_core::Replica;
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+
+/// The number of entries that a replica hands out first after it took some back. They are the batch that waited, and the
+/// next one, whose loads then start in the same turn. The rest of a backlog is therefore not copied in every round.
+const RESUMED_ENTRIES_MAX: NonZeroU32 =
+    NonZeroU32::new(2 * BATCH_ENTRIES_MAX).expect("batches are not empty");
 
 /// The groups of a worker that wait for loads or for time to apply.
 #[derive(Debug, Default)]
@@ -48,19 +63,23 @@ impl GroupLoads {
         self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
     }
 
-    /// Returns the entries to try now: the batch that was deferred, or else all of `committed`, which is not empty.
+    /// Returns the entries to try now: the batch that was deferred, or else the first ones of `committed`, which is not empty.
     fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
         if committed[0].id.index > self.batch_end {
             self.rounds = 0;
-            return committed;
+            return &committed[..committed.len().min(BATCH_ENTRIES_MAX as usize)];
         }
         &committed[..committed.partition_point(|entry| entry.id.index <= self.batch_end)]
     }
 
-    /// Records that `batch` waits for `load`.
+    /// Records that `batch` waits for `load`, and shrinks it if it has waited before.
     fn defer(&mut self, batch: &[Entry], load: LoadId) {
+        let kept = match self.rounds {
+            0 => batch.len(),
+            _ => batch.len().div_ceil(BATCH_SHRINK_FACTOR as usize),
+        };
         self.awaited = Some(load);
-        self.batch_end = batch.last().expect("batches are not empty").id.index;
+        self.batch_end = batch[kept - 1].id.index;
         self.rounds += 1;
         self.prefetches = PREFETCHED_WRITES;
     }
@@ -96,42 +115,58 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let mut committed = std::mem::take(&mut self.committed);
         let earlier = committed.partition_point(|(id, _)| Some(*id) < first);
         committed.rotate_left(earlier);
-        let late = (committed.len() > 1).then(|| clock.now() + APPLY_TIME_SOFT);
+        let is_one_batch =
+            matches!(&committed[..], [(_, entries)] if entries.len() <= BATCH_ENTRIES_MAX as usize);
+        let late = (!is_one_batch).then(|| clock.now() + APPLY_TIME_SOFT);
+        let is_late = || late.is_some_and(|late| clock.now() >= late);
         let mut born = Vec::new();
         for (at, (id, entries)) in committed.drain(..).enumerate() {
-            if at > 0 && late.is_some_and(|late| clock.now() >= late) {
+            if at > 0 && is_late() {
                 self.applying.postponed.get_or_insert(id);
                 self.hand_back(id);
             } else {
-                self.apply_group(id, &entries, &mut born);
+                self.apply_group(id, &entries, &is_late, &mut born);
             }
         }
         self.committed = committed; // keeps its room
         self.start_children(born);
     }
 
-    fn apply_group(&mut self, id: GroupId, committed: &[Entry], born: &mut Vec<(GroupId, SplitChild)>) {
+    /// Applies batches until one needs a load, the replica is removed, or the turn `is_late`.
+    fn apply_group(
+        &mut self,
+        id: GroupId,
+        mut committed: &[Entry],
+        is_late: &impl Fn() -> bool,
+        born: &mut Vec<(GroupId, SplitChild)>,
+    ) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
-        let entries = group.loads.batch(committed);
-        if group.loads.rounds < LOAD_ROUNDS_MAX
-            && let Err(load) = self.machine.prepare(id, entries)
-        {
-            group.loads.defer(entries, load);
-            touch(&mut self.busy, id, group).defer_committed();
-            return self.applying.wait(id, Some(load));
-        }
-        self.results.clear();
-        self.machine.apply(id, entries, &mut self.results);
-        let children = self.machine.split_off();
-        born.extend(children.into_iter().map(|child| (id, child)));
-        group.on_applied(entries, &mut self.results, &mut self.answers, self.moment.now);
-        mark_dirty(&mut self.dirty, id, group);
-        if group.is_removed {
-            self.removed.push(id);
-        }
-        self.counters.applied += entries.len() as u64;
-        if entries.len() < committed.len() {
-            self.hand_back(id);
+        loop {
+            let entries = group.loads.batch(committed);
+            if group.loads.rounds < LOAD_ROUNDS_MAX
+                && let Err(load) = self.machine.prepare(id, entries)
+            {
+                group.loads.defer(entries, load);
+                take_back(touch(&mut self.busy, id, group));
+                return self.applying.wait(id, Some(load));
+            }
+            self.results.clear();
+            self.machine.apply(id, entries, &mut self.results);
+            let children = self.machine.split_off();
+            born.extend(children.into_iter().map(|child| (id, child)));
+            group.on_applied(entries, &mut self.results, &mut self.answers, self.moment.now);
+            mark_dirty(&mut self.dirty, id, group);
+            if group.is_removed {
+                self.removed.push(id);
+            }
+            self.counters.applied += entries.len() as u64;
+            committed = &committed[entries.len()..];
+            if committed.is_empty() {
+                return;
+            }
+            if group.is_removed || is_late() {
+                return self.hand_back(id);
+            }
         }
     }
 
@@ -139,7 +174,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn hand_back(&mut self, id: GroupId) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         let replica = touch(&mut self.busy, id, group);
-        replica.defer_committed();
+        take_back(replica);
         replica.resume_committed();
     }
 
@@ -148,7 +183,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            match self.machine.prepare(id, &entries) {
+            let horizon = Index(group.applied.index.0 + u64::from(BATCH_ENTRIES_MAX));
+            let prepared = match entries.partition_point(|entry| entry.id.index <= horizon) {
+                0 => Ok(()),
+                near => self.machine.prepare(id, &entries[..near]),
+            };
+            match prepared {
                 Err(_) => group.loads.prefetches = PREFETCHED_WRITES,
                 // The entries of a backlog may need loads again by the time they are applied.
                 Ok(()) if group.loads.awaited.is_some() => {}
@@ -177,4 +217,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
         }
     }
+}
+
+/// Has a replica take back the entries that it handed out and that are not applied.
+fn take_back(replica: &mut Replica) {
+    replica.defer_committed();
+    replica.limit_committed(RESUMED_ENTRIES_MAX);
 }

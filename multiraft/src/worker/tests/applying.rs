@@ -12,12 +12,34 @@ impl Trio {
         self.nodes[node].worker.machine.cache.queued
     }
 
+    /// Returns the number of entries in each batch that was prepared since the last call.
+    fn take_prepared(&mut self, node: usize) -> Vec<usize> {
+        std::mem::take(&mut self.nodes[node].worker.machine.cache.prepared)
+    }
+
+    /// Has the first node commit `count` commands that add 1, all in one turn.
+    fn commit_ones(&mut self, count: usize) {
+        for _ in 0..count {
+            self.propose(0, GROUP, Tally::add(1));
+        }
+        self.settle();
+    }
+
+    fn sum(&self, node: usize) -> u64 {
+        self.nodes[node].worker.machine.sum(GROUP)
+    }
+
     /// Ends the loads that are queued, and wakes the worker.
-    fn end_loads(&mut self, node: usize) {
+    fn wake_after_loads(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         node.worker.machine.cache.loaded = node.worker.machine.cache.queued;
         let wake = Completion::Checkpointed { rows: Vec::new() };
         node.sender.push(Event::Storage(wake));
+    }
+
+    /// Ends the loads that are queued, and lets everything happen that follows from it.
+    fn end_loads(&mut self, node: usize) {
+        self.wake_after_loads(node);
         self.settle();
     }
 }
@@ -172,4 +194,54 @@ fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
         trio.turn(0);
         assert!(trio.outcome(ticket).is_some());
     }
+}
+
+#[test]
+fn a_batch_that_keeps_missing_shrinks_until_a_single_entry_blocks() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(1)]);
+    trio.take_prepared(0);
+    trio.commit_ones(2000);
+    for _ in 0..LOAD_ROUNDS_MAX {
+        assert_eq!(trio.sum(0), 0);
+        trio.end_loads(0);
+    }
+    assert_eq!(trio.take_prepared(0), [512, 512, 128, 32, 8, 2, 512]);
+    assert_eq!(trio.sum(0), 1);
+}
+
+#[test]
+fn a_backlog_is_handed_out_in_parts_and_applied_in_batches_while_there_is_time() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(1)]);
+    trio.commit_ones(5000);
+    trio.set_cold(0, &[]);
+    trio.take_prepared(0);
+    trio.wake_after_loads(0);
+    trio.turn(0);
+    assert_eq!(trio.take_prepared(0), [512, 512]);
+    trio.turn(0);
+    assert_eq!(trio.sum(0), 5000, "the limit holds for one turn");
+
+    trio.set_cold(0, &[Tally::add(1)]);
+    trio.commit_ones(2000);
+    trio.set_cold(0, &[]);
+    trio.wake_after_loads(0);
+    let step = u64::try_from(APPLY_TIME_SOFT.as_nanos()).unwrap();
+    trio.clock.step.set(step);
+    for sum in [5512, 6024, 6536, 7000] {
+        trio.turn(0);
+        assert_eq!(trio.sum(0), sum);
+    }
+}
+
+#[test]
+fn entries_far_beyond_the_applied_state_are_not_prefetched() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(1)]);
+    trio.commit_ones(12);
+    trio.take_prepared(0);
+    trio.commit_ones(1000);
+    trio.commit_ones(1000);
+    assert_eq!(trio.take_prepared(0), [500]);
 }
