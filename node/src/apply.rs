@@ -238,7 +238,10 @@ impl Machine {
                 left = rest;
             }
         }
-        if local.range.generation != generation {
+        // The members of a frozen range change while its generation stays.
+        let is_membership = |entry: &Entry| matches!(entry.payload, Payload::Membership(_));
+        let has_other_members = local.frozen.is_some() && entries.iter().any(is_membership);
+        if local.range.generation != generation || has_other_members {
             self.watch.view.note(&local.range);
         }
         if let Some(last) = entries.last() {

@@ -19,7 +19,8 @@ pub struct RangeDescriptor {
     pub start: Bytes,
     /// First key after it; None: to the end of the key space.
     pub end: Option<Bytes>,
-    /// Bumped by split, merge and membership change.
+    /// Bumped by split, merge and membership change. While the range is frozen for a merge, its members can change and the
+    /// generation stays. A thaw bumps it.
     pub generation: u64,
     /// The replicas and where they live.
     pub replicas: BTreeMap<ReplicaId, NodeId>,

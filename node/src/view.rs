@@ -145,6 +145,9 @@ impl View {
     /// A replica of this range begins to exist here, or has applied a change of its descriptor.
     pub fn note(&self, range: &RangeDescriptor) {
         self.learn(std::slice::from_ref(range));
+        if self.routes().has_other_members(range) {
+            self.shared.routes.rcu(|now| now.with_members(range));
+        }
         self.change(range.group, |known| {
             known.range = Some(range.clone());
             known.claimed = None;

@@ -8,6 +8,7 @@ use crate::kv::{Answer as Value, Lifetime, Query, Slice};
 use crate::merge::{Answer, Export, Merge, Refused};
 use crate::meta::encoding::Described;
 use crate::split::{self, Part, Split};
+use multiraft::{LeadershipChange, Membership, Term, Turn};
 
 const KEYS: usize = 1500;
 /// The child has the keys from here on.
@@ -312,6 +313,31 @@ fn a_frozen_range_is_frozen_after_a_restart() {
     played.machine.open(CHILD, &restored.descriptor, SplitChild::BASE);
     assert_eq!(get(&mut played, CHILD, KEYS - 1), WRONG);
     assert_eq!(played.machine.watch.view.frozen(CHILD), Some(PARENT));
+}
+
+#[test]
+fn the_leader_of_a_frozen_range_is_found_after_its_members_have_changed() {
+    let (mut played, _) = split();
+    let mut child = Child(1, 3000);
+    freeze(&mut child, &mut played, 2);
+    let (replica, node) = (ReplicaId(90), NodeId(4));
+    played.run_child(Entry {
+        id: EntryId::new(2, child.0 + 1),
+        payload: Payload::Membership(Box::new(Membership::of_voters([(replica, node)]))),
+    });
+    let view = &played.machine.watch.view;
+    let elected = LeadershipChange {
+        term: Term(3),
+        leader: Some(replica),
+        is_self: false,
+    };
+    view.note_leaders(&Turn {
+        leadership: vec![(CHILD, elected)],
+        ..Turn::default()
+    });
+    assert_eq!(view.of(CHILD).map(|range| range.generation), Some(2));
+    assert_eq!(view.routes().leader(CHILD), Some(node));
+    assert_eq!(view.routes().nodes(CHILD), [node]);
 }
 
 #[test]

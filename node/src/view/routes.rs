@@ -50,6 +50,26 @@ impl Routes {
         routes.merge(descriptors).then_some(routes)
     }
 
+    /// Returns `true` if the table has this generation of the range with other members. That happens if the members
+    /// changed while the range was frozen for a merge, because its generation then stays.
+    pub(super) fn has_other_members(&self, range: &RangeDescriptor) -> bool {
+        let known = self.descriptor(range.group).filter(|_| !range.span().is_empty());
+        known.is_some_and(|known| known.generation == range.generation && known.replicas != range.replicas)
+    }
+
+    /// Returns the routes with the members that the local replica has applied, unless a newer generation is known.
+    ///
+    /// Descriptors of one generation cannot be ordered, so the local one wins. The leader of a frozen range must reach its
+    /// own replica to thaw it, even if all members that the table lists have left. The thaw raises the generation, and the
+    /// other nodes then learn the members as usual.
+    pub(super) fn with_members(&self, range: &RangeDescriptor) -> Routes {
+        let mut routes = self.clone();
+        if self.has_other_members(range) {
+            routes.insert(range);
+        }
+        routes
+    }
+
     /// The group that serves this key as far as is known, and the generation of its range. In a gap: a neighbour, which
     /// will know better. None: no range at all is known.
     pub fn of_key(&self, key: &[u8]) -> Option<(GroupId, u64)> {
@@ -169,9 +189,11 @@ impl Routes {
     }
 
     fn merge_keys(&mut self, range: &RangeDescriptor) -> bool {
-        if self.knows(range) {
-            return false;
-        }
+        !self.knows(range) && self.insert(range)
+    }
+
+    /// Inserts a range that has keys, or replaces its route. Returns `false` if newer ranges hold those keys.
+    fn insert(&mut self, range: &RangeDescriptor) -> bool {
         let about = Arc::new(Route::new(range, self.hint(range)));
         let learned = self.ranges.learn(Piece {
             id: range.group.0,

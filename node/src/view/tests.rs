@@ -244,6 +244,25 @@ fn who_leads_a_range_elsewhere_is_known_from_answers_and_here_from_the_replica()
 }
 
 #[test]
+fn within_one_generation_the_routes_have_the_members_of_the_local_replica() {
+    let (view, group) = (View::default(), GroupId(2));
+    let (before, after) = (on(&[(11, 1)]), on(&[(14, 4), (15, 5)]));
+    view.learn(std::slice::from_ref(&before));
+    let layout = view.routes().layout();
+    view.note(&after); // as after a snapshot of a frozen range, or a restart
+    view.learn(&[before]); // the meta group's map still has the old members
+    assert_eq!(view.routes().nodes(group), [NodeId(4), NodeId(5)]);
+    assert_eq!(Vec::from_iter(view.routes().descriptors()), [&after]);
+    assert_eq!(view.routes().layout(), layout);
+    view.learn(&[RangeDescriptor {
+        generation: 2,
+        ..on(&[(16, 6)])
+    }]);
+    view.note(&after);
+    assert_eq!(view.routes().nodes(group), [NodeId(6)], "the replica lags");
+}
+
+#[test]
 fn listeners_are_notified_of_a_freeze_and_of_a_thaw() {
     let (view, calls) = (View::default(), Arc::new(AtomicU64::new(0)));
     view.note(&range(3, 1));
