@@ -557,7 +557,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.machine.rewrites(group, &payload),
         );
         let full = self.allowance.refusals.log;
-        match self.admit(group, Some((payload.len(), growth))) {
+        match self.admit(group, Some((payload.len(), growth, rewritten))) {
             Ok(found) => {
                 found.waiters.push_proposal(payload, ticket);
                 self.allowance.rewrite(rewritten);
@@ -570,7 +570,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// The group a request is for, unless it must be refused.
-    fn admit(&mut self, group: GroupId, write: Option<(usize, u64)>) -> Result<&mut Group, Refusal> {
+    fn admit(&mut self, group: GroupId, write: Option<(usize, u64, u64)>) -> Result<&mut Group, Refusal> {
         if self.stopped {
             return Err(Refusal::Stopping);
         }
@@ -581,7 +581,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let full = self.waiting >= self.options.waiting_max
             || found.waiters.count() >= self.options.waiting_per_group_max
             || !is_fair(found.waiters.count(), self.waiting, self.options.waiting_max)
-            || write.is_some_and(|(bytes, _)| {
+            || write.is_some_and(|(bytes, ..)| {
                 self.waiting_bytes + bytes > bytes_max
                     || !is_fair(found.waiters.bytes(), self.waiting_bytes, bytes_max)
             });
@@ -590,12 +590,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.allowance.refusals.waiting += 1;
             return Err(Refusal::Overloaded);
         }
-        if let Some((bytes, growth)) = write {
-            let admitted = self
-                .allowance
-                .admit_proposal(found.replica().membership(), bytes, growth);
+        if let Some((bytes, growth, rewritten)) = write {
+            let membership = found.replica().membership();
+            let admitted = self.allowance.admit_proposal(membership, bytes, growth);
             self.counters.overloaded += u64::from(admitted == Err(Refusal::Overloaded));
             admitted?;
+            if rewritten > 0 {
+                self.allowance.admit_rewrite(membership, bytes)?;
+            }
             self.waiting_bytes += bytes;
         }
         self.waiting += 1;

@@ -4,8 +4,8 @@
 use super::command::{Command, CommandKind, Operation, Slice};
 use super::transaction::Step;
 
-/// What a deadline adds to a row, and to the index of deadlines. Not counted as growth: it is small, and setting one is
-/// a way to free space.
+/// A deadline does not count as growth, because setting one is a way to free space. It counts in [`rewrites`] instead, so it
+/// is refused before it can take the space that deletes need.
 const NONE: u64 = 0;
 
 /// Bytes by which applying `payload` may let the state grow, at most, besides what every row takes; 0 for what only
@@ -85,6 +85,12 @@ pub fn rewrites(payload: &[u8]) -> u64 {
         Some(CommandKind::Transaction | CommandKind::Exec) => match Command::decode(payload) {
             Ok(Command::Transaction { steps, .. } | Command::Exec { steps, .. }) => {
                 steps.iter().filter_map(command_of).map(rewrites).sum()
+            }
+            _ => 0,
+        },
+        Some(CommandKind::Once) => match Command::decode(payload) {
+            Ok(Command::Once { command, .. }) if CommandKind::of(command.0) != Some(CommandKind::Once) => {
+                rewrites(command.0)
             }
             _ => 0,
         },
