@@ -113,7 +113,7 @@ pub struct Options {
     pub fatal: Fatal,
     /// Hears about every group commit.
     pub on_commit: Option<CommitTap>,
-    /// Hears about disk space.
+    /// Called when the level of free disk space changes. An improvement may be reported a few seconds late.
     pub on_space: Option<SpaceTap>,
     /// Hears from the scrubber.
     pub on_scrub: Option<ScrubTap>,

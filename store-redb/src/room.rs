@@ -23,7 +23,7 @@ impl Engine {
         Room {
             log_bytes: self.log_room() / share,
             // The disk limits a turn, but only `space` refuses for lack of it.
-            memory_bytes: (memory / share).min((disk_bytes / 2 / share).max(1)),
+            memory_bytes: disk_bytes.map_or(0, |bytes| (memory / share).min((bytes / 2 / share).max(1))),
             space,
         }
     }

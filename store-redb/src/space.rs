@@ -27,6 +27,9 @@ const ROW_OVERHEAD: u64 = 16;
 /// The bytes that the smallest extent takes beside its rows: its summary and its row in the table of objects, twice.
 const EXTENT_OVERHEAD: u64 = 512;
 
+/// A better level is reported only this long after the last report. A worse one is reported at once.
+const RECOVERY_REPORT_PAUSE: Duration = Duration::from_secs(3);
+
 /// The space as it was last read. All figures are bytes.
 #[derive(Debug)]
 pub(crate) struct Watch {
@@ -55,7 +58,17 @@ pub(crate) struct Watch {
     /// The last result of `Engine::disk_space`.
     state: AtomicU8,
     hurry: Mutex<Hurry>,
-    reported: Mutex<Space>,
+    reported: Mutex<Reported>,
+}
+
+/// The reports to `Options::on_space`.
+#[derive(Debug, Default)]
+struct Reported {
+    /// The level of the last report, and its time.
+    level: Space,
+    at: Option<Instant>,
+    /// The level at the last look.
+    seen: Space,
 }
 
 /// The state of the checkpoints that are written before their time.
@@ -69,6 +82,8 @@ struct Hurry {
 
 /// The space that must be free for each level of [`Space`].
 struct Needs {
+    /// With this much, the next flush fits and so does a step of a merge, though not both at once.
+    progress: u64,
     low: u64,
     short: u64,
     ample: u64,
@@ -169,9 +184,15 @@ impl Engine {
         // The lock orders the reports of the two threads that look.
         let mut reported = lock(&self.space.reported);
         let now = self.disk_space();
-        if std::mem::replace(&mut *reported, now) != now {
-            self.options.on_space.iter().for_each(|tap| tap(now));
+        if std::mem::replace(&mut reported.seen, now) != now {
             self.wake_upkeep();
+        }
+        // Near a limit, the level changes with every checkpoint and sweep.
+        let is_paused = self.has_threads.load(Ordering::Relaxed)
+            && reported.at.is_some_and(|at| at.elapsed() < RECOVERY_REPORT_PAUSE);
+        if now > reported.level || now < reported.level && !is_paused {
+            (reported.level, reported.at) = (now, Some(Instant::now()));
+            self.options.on_space.iter().for_each(|tap| tap(now));
         }
     }
 
@@ -189,8 +210,9 @@ impl Engine {
         }
     }
 
-    /// Returns the level of the free space, and the bytes that may be written before the level falls.
-    pub(crate) fn disk_room(&self) -> (Space, u64) {
+    /// Returns the level of the free space, and the bytes that may be written before the level falls. The bytes are `None`
+    /// if deletes must wait until the earlier ones are flushed and merged.
+    pub(crate) fn disk_room(&self) -> (Space, Option<u64>) {
         let available = self.available();
         let mut needs = self.needs();
         // Entries that were applied since the last count are counted twice. That matters only near the limit.
@@ -205,8 +227,11 @@ impl Engine {
         ];
         let level = levels
             .into_iter()
-            .find_map(|(space, need)| Some((space, available.checked_sub(need)?)));
-        let (mut space, slack) = level.unwrap_or((Space::Gone, 0));
+            .find_map(|(space, need)| Some((space, Some(available.checked_sub(need)?))));
+        let (mut space, slack) = level.unwrap_or(match available >= needs.progress {
+            true => (Space::Low, None),
+            false => (Space::Gone, Some(0)),
+        });
         if self.space.holds_tail.load(Ordering::Relaxed) {
             space = space.max(Space::Short); // so that the program truncates its logs before the ring is full
         }
@@ -253,6 +278,7 @@ impl Engine {
             false => reserve,
         };
         Needs {
+            progress: self.commit_reserve() + flush.max(2 * geometry.step_bytes()),
             low,
             short,
             ample: short + entry,

@@ -158,9 +158,13 @@ fn type_of(directory: &Path) -> Option<String> {
 fn tell_space(node: u64, space: Space) {
     match space {
         Space::Ample => tracing::info!(node, "there is enough disk space again"),
-        Space::Short | Space::Low => tracing::warn!(
+        Space::Short => tracing::warn!(
             node,
             "disk space is short: writes that grow the state are refused; delete keys or add space"
+        ),
+        Space::Low => tracing::warn!(
+            node,
+            "disk space is very short: only deletes are accepted; delete keys or add space"
         ),
         Space::Gone => tracing::error!(
             node,

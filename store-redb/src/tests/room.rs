@@ -3,10 +3,12 @@
 
 use super::lone::{GROUP, Lone};
 use super::world::{IDENTITY, Random, command, options};
+use crate::limits::THROTTLE_PAUSE_MAX;
 use crate::{SimDisk, Store};
 use bytes::Bytes;
 use multiraft::{EntryId, GroupId, RaftStorage};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Lone {
     /// One turn that takes entries, each of up to `most` bytes, as long as there is room, as a worker does.
@@ -76,6 +78,29 @@ fn a_full_memtable_leaves_no_room_until_it_is_checkpointed() {
     assert_eq!(lone.storage.room().memory_bytes, 0);
     lone.checkpoint();
     assert_eq!(lone.storage.room().memory_bytes, before);
+}
+
+#[test]
+fn writes_are_slowed_down_gradually_before_they_are_refused() {
+    let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+    lone.commit_all("the birth");
+    let mut pauses = Vec::new();
+    while lone.storage.room().memory_bytes > 0 {
+        pauses.push(lone.store.engine().throttle_pause(1 << 20));
+        let key = pauses.len().to_be_bytes();
+        lone.state.put(GROUP, &key, Bytes::from(vec![0; 400]));
+    }
+    // The memtables may hold three times their limit, and the last third is throttled.
+    let (free, throttled) = pauses.split_at(pauses.partition_point(Duration::is_zero));
+    assert!(free.len().abs_diff(2 * throttled.len()) <= 3, "{pauses:?}");
+    assert!(
+        pauses.is_sorted() && throttled[0] < Duration::from_millis(1),
+        "{pauses:?}"
+    );
+    assert_eq!(throttled.last(), Some(&THROTTLE_PAUSE_MAX));
+    lone.state.mark_applied(GROUP, EntryId::ZERO);
+    lone.checkpoint();
+    assert!(lone.store.engine().throttle_pause(1 << 20).is_zero());
 }
 
 #[test]

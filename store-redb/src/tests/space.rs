@@ -10,7 +10,7 @@ use multiraft::{RaftStorage, Space};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 const PAGE: u64 = 4096;
@@ -25,6 +25,7 @@ struct Small {
     refused: AtomicU64,
     /// Free space that the disk reports although another program has taken it.
     stolen: AtomicU64,
+    can_punch: AtomicBool,
 }
 
 impl Small {
@@ -35,6 +36,7 @@ impl Small {
             pages: Mutex::default(),
             refused: AtomicU64::new(0),
             stolen: AtomicU64::new(0),
+            can_punch: AtomicBool::new(true),
         })
     }
 
@@ -101,7 +103,10 @@ impl Disk for Small {
         self.inner.clear(range)
     }
     fn punch(&self, range: Range<u64>) -> io::Result<()> {
-        self.clear(range)
+        match self.can_punch.load(Ordering::Relaxed) {
+            true => self.clear(range),
+            false => Err(io::ErrorKind::Unsupported.into()),
+        }
     }
     fn sync(&self) -> io::Result<()> {
         self.inner.sync()
@@ -119,6 +124,11 @@ impl Disk for Small {
 
 fn space_of(lone: &Lone) -> Space {
     lone.storage.room().space
+}
+
+fn takes_deletes(lone: &Lone) -> bool {
+    let room = lone.storage.room();
+    room.space != Space::Gone && room.memory_bytes > 0
 }
 
 /// Returns bytes that do not compress.
@@ -165,12 +175,7 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
                 "seed {seed}, round {round}: only {stored} bytes fitted"
             );
             for key in keys {
-                assert_ne!(
-                    space_of(&lone),
-                    Space::Gone,
-                    "seed {seed}: {:?}",
-                    lone.store.stats()
-                );
+                assert!(takes_deletes(&lone), "seed {seed}: {:?}", lone.store.stats());
                 lone.write(key, 0);
                 work(&mut lone);
             }
@@ -192,14 +197,34 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
 }
 
 #[test]
+fn a_file_system_without_holes_can_be_filled_and_emptied() {
+    let disk = Small::new(4 * MIB);
+    disk.can_punch.store(false, Ordering::Relaxed);
+    let mut lone = Lone::open(disk.clone()).unwrap();
+    for key in fill_disk(&mut lone, &mut Random(0), 3_000) {
+        assert!(takes_deletes(&lone), "{:?}", lone.store.stats());
+        lone.write(key, 0);
+        work(&mut lone);
+    }
+    lone.checkpoint();
+    work(&mut lone);
+    let stats = (lone.store.stats(), lone.store.run_stats());
+    assert!(!stats.1.can_return_space, "{stats:?}");
+    assert_eq!(disk.refused(), 0, "{stats:?}");
+    assert_eq!(space_of(&lone), Space::Ample, "{stats:?}");
+}
+
+#[test]
 fn a_checkpoint_of_deletes_fits_as_long_as_they_are_taken() {
     let (disk, mut lone, _) = short();
     let mut taken = 0_u64;
-    while space_of(&lone) != Space::Gone {
+    while space_of(&lone) != Space::Gone && lone.store.engine().disk_room().1.is_some() {
         lone.state.delete(GROUP, &taken.to_be_bytes()); // in the memtable: no checkpoint comes in between
         taken += 1;
     }
     assert!(taken > 1000, "{taken}");
+    // Further deletes are delayed and not refused, because the checkpoint will make room for them.
+    assert!(!takes_deletes(&lone) && space_of(&lone) == Space::Low);
     lone.checkpoint();
     assert_eq!(disk.refused(), 0);
 }
@@ -209,9 +234,9 @@ fn deletes_are_accepted_below_the_reserve_once_merges_have_nothing_to_free() {
     let (disk, mut lone, _) = short();
     disk.resize(disk.used() + lone.store.engine().needed_for_deletes() - PAGE);
     lone.store.look_at_space();
-    assert_eq!(space_of(&lone), Space::Gone);
+    assert!(!takes_deletes(&lone));
     work(&mut lone);
-    assert_ne!(space_of(&lone), Space::Gone);
+    assert!(takes_deletes(&lone));
 }
 
 /// Entries in the ring need no disk space once they are applied and truncated.
