@@ -38,6 +38,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, out)
     }
+    /// Fills `out` from `offset` if that is possible without waiting for the medium, and returns whether it did. The
+    /// default never does, so every read goes to another thread.
+    fn read_cached(&self, _offset: u64, _out: &mut [u8]) -> bool {
+        false
+    }
     /// As `read_at`, from the medium and not from a cache.
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.forget(offset..offset + out.len() as u64);
@@ -125,6 +130,11 @@ impl FileDisk {
         self.direct.get_or_init(|| Direct::beside(&self.file)).as_ref()
     }
 
+    fn scattered(&self) -> &File {
+        let open = || system::open_without_read_ahead(&self.file);
+        self.scattered.get_or_init(open).as_ref().unwrap_or(&self.file)
+    }
+
     /// One `pwritev2(RWF_DSYNC)` in the usual case. `Ok(false)`: not supported here, nothing was written.
     fn write_dsync(&self, mut offset: u64, mut data: &[u8]) -> io::Result<bool> {
         let start = offset;
@@ -154,10 +164,11 @@ impl Disk for FileDisk {
     }
 
     fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let file = self
-            .scattered
-            .get_or_init(|| system::open_without_read_ahead(&self.file));
-        file.as_ref().unwrap_or(&self.file).read_exact_at(out, offset)
+        self.scattered().read_exact_at(out, offset)
+    }
+
+    fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
+        system::read_cached(self.scattered(), out, offset)
     }
 
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

@@ -178,6 +178,10 @@ impl Disk for Guarded {
         self.guard.read(|| self.disk.read_scattered(offset, out))
     }
 
+    fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
+        self.guard.check().is_ok() && self.disk.read_cached(offset, out)
+    }
+
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.guard.read(|| self.disk.read_stored(offset, out))
     }

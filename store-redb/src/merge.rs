@@ -49,7 +49,7 @@ impl Engine {
         let geometry = self.geometry();
         let (budget, mut end) = (self.merge_budget(), choice.partition.keys.end.clone());
         let legacy = version.legacy.as_ref().filter(|_| choice.converts);
-        let mut cursor = Cursor::over(choice.inputs(), legacy, &choice.partition.keys)?;
+        let mut cursor = Cursor::over(choice.inputs(), legacy, &choice.partition.keys);
         let mut writer = RunWriter::new(&self.runs, geometry);
         let mut next_pause = geometry.batch_bytes();
         while cursor.advance(&self.runs)? {

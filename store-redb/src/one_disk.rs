@@ -96,6 +96,10 @@ impl Disk for Part {
         self.disk.read_scattered(self.at(offset), out)
     }
 
+    fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
+        self.disk.read_cached(self.at(offset), out)
+    }
+
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_stored(self.at(offset), out)
     }

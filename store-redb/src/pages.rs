@@ -1,6 +1,6 @@
 //! redb's pages as bytes: its file header, what a page must hash to, which pages and rows one names. This is the only
-//! module that knows version 3 of redb's file format. It knows enough to verify pages and to find the free ones. redb's version is
-//! pinned, and a test compares the two. No I/O.
+//! module that knows version 3 of redb's file format. It knows enough to verify pages, to find the free ones, and to find
+//! the place of a row. redb's version is pinned, and a test compares the two. No I/O.
 
 use crate::codec::Malformed;
 use crate::limits::PAGE_BYTES;
@@ -177,11 +177,7 @@ impl Commit {
                 return Err(Malformed("a page of redb lies behind its end").into());
             }
             live.insert(&place);
-            let Some(widths) = widths else { return Ok(None) };
-            let mut bytes = vec![0; (place.end - place.start) as usize];
-            read(place.start, &mut bytes)?;
-            let node = verify(&bytes, page, widths)?;
-            Ok(Some((bytes, node)))
+            widths.map(|widths| self.node(page, widths, read)).transpose()
         };
         // Each entry is a tree, and whether its rows are trees themselves. Checksums rule out circles.
         let mut trees = vec![(tables, true)];
@@ -208,6 +204,79 @@ impl Commit {
             }
         }
         Ok(())
+    }
+
+    /// Reads and verifies a page.
+    fn node<E: From<Malformed>>(
+        &self,
+        page: PageRef,
+        widths: Widths,
+        read: &ReadAt<'_, E>,
+    ) -> Result<(Vec<u8>, Node), E> {
+        let place = self.place(page)?;
+        let mut bytes = vec![0; (place.end - place.start) as usize];
+        read(place.start, &mut bytes)?;
+        let node = verify(&bytes, page, widths)?;
+        Ok((bytes, node))
+    }
+
+    /// Returns the tree of the table with this `name`. The tree is empty if there is no such table.
+    pub(crate) fn table<E: From<Malformed>>(&self, name: &str, read: &ReadAt<'_, E>) -> Result<Tree, E> {
+        let mut pages = Vec::from_iter(self.tables.root);
+        while let Some(page) = pages.pop() {
+            match self.node(page, self.tables.widths, read)? {
+                (_, Node::Branch(children)) => pages.extend(children.into_iter().map(|(child, _)| child)),
+                (bytes, Node::Leaf(rows)) => {
+                    let is_named = |(key, _): &RowPlace| &bytes[key.clone()] == name.as_bytes();
+                    if let Some((_, row)) = rows.into_iter().find(is_named) {
+                        return Ok(Tree::of_row(&bytes[row])?);
+                    }
+                }
+            }
+        }
+        Ok(Tree::default())
+    }
+
+    /// Returns each key of `keys` with the offset of its value in the file. The keys of `tree` must be big-endian numbers
+    /// of eight bytes, and `length_of` must return the length of a key's value. A leaf that one row fills is not read.
+    pub(crate) fn locate_values<E: From<Malformed>>(
+        &self,
+        tree: Tree,
+        keys: Range<u64>,
+        length_of: impl Fn(u64) -> usize,
+        read: &ReadAt<'_, E>,
+    ) -> Result<Vec<(u64, u64)>, E> {
+        const ONLY_VALUE_AT: u64 = (LEAF_FIXED + OFFSET_BYTES + size_of::<u64>()) as u64;
+        let (mut found, mut pages) = (Vec::new(), Vec::from_iter(tree.root.map(|root| (root, keys))));
+        while let Some((page, mut keys)) = pages.pop() {
+            let place = self.place(page)?;
+            let value_at = place.start + ONLY_VALUE_AT;
+            if keys.end - keys.start == 1 && value_at + length_of(keys.start) as u64 == place.end {
+                found.push((keys.start, value_at));
+                continue;
+            }
+            let (bytes, node) = self.node(page, tree.widths, read)?;
+            let number = |key: Range<usize>| array(&bytes[key], 0).map(u64::from_be_bytes);
+            match node {
+                Node::Branch(children) => {
+                    for (child, last) in children {
+                        let last = last.map_or(Ok(u64::MAX), number)?;
+                        let end = last.saturating_add(1).min(keys.end);
+                        if keys.start < end {
+                            pages.push((child, keys.start..end));
+                            keys.start = end;
+                        }
+                    }
+                }
+                Node::Leaf(rows) => {
+                    for (key, value) in rows {
+                        let key = Some(number(key)?).filter(|key| keys.contains(key));
+                        found.extend(key.map(|key| (key, place.start + value.start as u64)));
+                    }
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the ranges of a file of this `length` that hold neither a header nor a page of `live`.

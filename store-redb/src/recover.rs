@@ -52,7 +52,7 @@ impl Recovered {
         scan.load(&transaction)?;
         scan.run()?;
         let has_runs = has_runs(&identity_row(&pair.database).map_err(open_error)?);
-        let runs = Runs::load(transaction, has_runs, options.cache_bytes).map_err(open_error)?;
+        let runs = Runs::load(&pair.state, transaction, has_runs, options.cache_bytes).map_err(open_error)?;
         let memories = open_memories(&runs, &scan.groups, options.workers)?;
         let rows = std::mem::take(&mut scan.rows);
         let (mut index, ring, groups) = scan.finish()?;

@@ -1,5 +1,5 @@
-//! Bugs in flushes, merges and sweeps, each seeded as one line behind a switch. They prove that the crash proof and the
-//! simulator can fail. Without the feature `testing`, no switch is ever on and the lines compile to nothing.
+//! Bugs in flushes, merges, sweeps and reads, each seeded as one line behind a switch. They prove that the crash proof, the
+//! simulator and the tests of reads can fail. Without the feature `testing`, no switch is ever on and the lines compile to nothing.
 
 /// A bug that can be switched on for one thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub enum RunBug {
     PunchesLivePages,
     /// The conversion of format 2 deletes rows that it has not moved.
     ConversionSkipsRows,
+    /// A read trusts the address at which it once found a page, although redb may have moved the page since.
+    TrustsAddresses,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -196,8 +196,7 @@ impl WorkerState {
         self.walk(group, (start, end), how, visit).expect(WAITS);
     }
 
-    /// Visits keys as [`scan`](Self::scan) does, without waiting for the disk. Rows of format 2 that are not converted yet
-    /// are the exception.
+    /// Visits keys as [`scan`](Self::scan) does, without waiting for the disk.
     ///
     /// # Errors
     /// The next row is not cached, and the visitor may have seen some keys already. See [`try_get`](Self::try_get). The load

@@ -102,6 +102,16 @@ impl StateFile {
         self.disk.read_at(offset, out)
     }
 
+    /// Reads a piece without the system's read-ahead.
+    pub(crate) fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read_scattered(offset, out)
+    }
+
+    /// See [`Disk::read_cached`].
+    pub(crate) fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
+        self.disk.read_cached(offset, out)
+    }
+
     pub(crate) fn start_recording(&self) {
         *lock(&self.recorded) = Some(PageSet::default());
     }

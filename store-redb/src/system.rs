@@ -2,21 +2,21 @@
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    allocate, drop_from_cache, lower_priority, open_direct, open_without_read_ahead, punch_hole,
+    allocate, drop_from_cache, lower_priority, open_direct, open_without_read_ahead, punch_hole, read_cached,
     write_durably,
 };
 #[cfg(not(target_os = "linux"))]
 pub(crate) use portable::{
-    allocate, drop_from_cache, lower_priority, open_direct, open_without_read_ahead, punch_hole,
+    allocate, drop_from_cache, lower_priority, open_direct, open_without_read_ahead, punch_hole, read_cached,
     write_durably,
 };
 
 #[cfg(target_os = "linux")]
 mod linux {
     use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, fadvise, fallocate, fcntl_getfl, open};
-    use rustix::io::{ReadWriteFlags, pwritev2};
+    use rustix::io::{ReadWriteFlags, preadv2, pwritev2};
     use std::fs::File;
-    use std::io::{self, IoSlice};
+    use std::io::{self, IoSlice, IoSliceMut};
     use std::num::NonZeroU64;
     use std::ops::Range;
     use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -24,6 +24,12 @@ mod linux {
     /// Writes some of `data` durably, and returns how much.
     pub(crate) fn write_durably(file: impl AsFd, data: &[u8], offset: u64) -> rustix::io::Result<usize> {
         pwritev2(file, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC)
+    }
+
+    /// Fills `out` from the page cache. Returns `false` if a part is not there, or if the file system cannot tell.
+    pub(crate) fn read_cached(file: &File, out: &mut [u8], offset: u64) -> bool {
+        let length = out.len();
+        preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) == Ok(length)
     }
 
     /// Opens the file once more, bypassing the page cache.
@@ -82,6 +88,10 @@ mod portable {
 
     pub(crate) fn write_durably(_: impl AsFd, _: &[u8], _: u64) -> rustix::io::Result<usize> {
         Err(rustix::io::Errno::NOSYS)
+    }
+
+    pub(crate) fn read_cached(_: &File, _: &mut [u8], _: u64) -> bool {
+        false
     }
 
     pub(crate) fn open_direct(_: &File) -> Option<OwnedFd> {

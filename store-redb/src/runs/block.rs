@@ -9,7 +9,7 @@
 use super::geometry::BLOCK_BYTES_MAX;
 use super::range::{KeyRange, shared_bytes};
 use crate::codec::{Malformed, Reader, pair_checksum, put_varint};
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use std::ops::Range;
 
 const TOMBSTONE: u8 = 0;
@@ -161,7 +161,7 @@ impl BlockBuilder {
 /// A verified block, decoded so that its rows can be searched and read in both directions.
 #[derive(Debug, Default)]
 pub(super) struct Block {
-    bytes: Bytes,
+    bytes: Vec<u8>,
     /// All keys in full, one after another.
     keys: Vec<u8>,
     rows: Vec<Row>,
@@ -181,8 +181,16 @@ fn slice<'a>(bytes: &'a [u8], range: &Range<u32>) -> &'a [u8] {
 impl Block {
     /// Verifies and decodes the block that was read at `offset` of the object `id`.
     pub(super) fn decode(id: u64, offset: usize, stored: &[u8]) -> Result<Block, Malformed> {
-        let bytes = match verified(id, offset, stored)?.split_last() {
-            Some((&PLAIN, rows)) => rows.to_vec(),
+        Block::decode_owned(id, offset, stored.to_vec())
+    }
+
+    /// Decodes a block as [`Block::decode`] does, and keeps the buffer unless the block is compressed.
+    pub(super) fn decode_owned(id: u64, offset: usize, mut stored: Vec<u8>) -> Result<Block, Malformed> {
+        let bytes = match verified(id, offset, &stored)?.split_last() {
+            Some((&PLAIN, rows)) => {
+                stored.truncate(rows.len());
+                stored
+            }
             Some((&LZ4, rest)) => decompress(rest).ok_or(Malformed("a block cannot be decompressed"))?,
             _ => return Err(Malformed("a block has an unknown codec")),
         };
@@ -215,16 +223,14 @@ impl Block {
             rows.push(Row { key, value, kind });
             previous = start;
         }
-        Ok(Block {
-            bytes: bytes.into(),
-            keys,
-            rows,
-        })
+        Ok(Block { bytes, keys, rows })
     }
 
-    /// Returns roughly how much memory the block takes.
+    /// Returns roughly how much memory the block takes. Allocators round a size up to one of four in each power of two.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes.len() + self.keys.capacity() + self.rows.capacity() * size_of::<Row>()
+        let allocated = |bytes: usize| bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(8));
+        let rows = self.rows.capacity() * size_of::<Row>();
+        allocated(self.bytes.capacity()) + allocated(self.keys.capacity()) + allocated(rows)
     }
 
     pub(super) fn key(&self, row: usize) -> &[u8] {

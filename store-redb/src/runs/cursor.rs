@@ -162,19 +162,15 @@ impl Cursor {
     }
 
     /// Returns a bulk reader of some runs of one partition, and of the rows of format 2 if they are given.
-    pub(crate) fn over(
-        runs: &[Arc<Run>],
-        legacy: Option<&Arc<Legacy>>,
-        range: &KeyRange,
-    ) -> Result<Cursor, Broken> {
+    pub(crate) fn over(runs: &[Arc<Run>], legacy: Option<&Arc<Legacy>>, range: &KeyRange) -> Cursor {
         let (direction, access) = (Direction::Forward, Access::Bulk);
         let mut cursor = Cursor::empty(Walk {
             range: range.clone(),
             direction,
             access,
         });
-        cursor.open(runs, legacy, range)?;
-        Ok(cursor)
+        cursor.open(runs, legacy, range);
+        cursor
     }
 
     fn empty(walk: Walk) -> Cursor {
@@ -188,12 +184,7 @@ impl Cursor {
         }
     }
 
-    fn open(
-        &mut self,
-        runs: &[Arc<Run>],
-        legacy: Option<&Arc<Legacy>>,
-        range: &KeyRange,
-    ) -> Result<(), Broken> {
+    fn open(&mut self, runs: &[Arc<Run>], legacy: Option<&Arc<Legacy>>, range: &KeyRange) {
         for (age, run) in runs.iter().enumerate() {
             let parts = run.parts_in(range);
             if !parts.is_empty() {
@@ -206,11 +197,10 @@ impl Cursor {
             }
         }
         if let Some(legacy) = legacy.filter(|legacy| legacy.start < range.end) {
-            let cursor = LegacyCursor::new(legacy, range)?;
+            let cursor = LegacyCursor::new(legacy, range);
             self.unstarted
                 .push((runs.len(), Source::Legacy(Box::new(cursor))));
         }
-        Ok(())
     }
 
     /// Moves to the next key. Returns `false` at the end.
@@ -242,7 +232,7 @@ impl Cursor {
                 .keys
                 .overlap(&self.walk.range)
                 .expect("`partitions_in` chose it");
-            self.open(&partition.runs, version.legacy.as_ref(), &range)?;
+            self.open(&partition.runs, version.legacy.as_ref(), &range);
         }
     }
 
@@ -251,7 +241,7 @@ impl Cursor {
         let direction = self.walk.direction;
         let has_row = match &mut source {
             Source::Run(cursor) => cursor.step(runs, &self.walk)?,
-            Source::Legacy(cursor) => cursor.step(direction)?,
+            Source::Legacy(cursor) => cursor.step(runs, direction, self.walk.access)?,
         };
         if has_row {
             let inline = match source.value() {

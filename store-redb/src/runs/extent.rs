@@ -5,11 +5,13 @@
 //! extent = first-key(length bytes) end-key(length bytes) rows summary-offset count large-value-ID*
 //! ```
 
+use super::addresses::Addresses;
 use super::index::Summary;
 use super::range::KeyRange;
 use crate::codec::{Malformed, Reader, put_bytes, put_varint};
 use crate::engine::lock;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -33,6 +35,7 @@ pub(crate) struct Object {
     pub(crate) id: u64,
     pub(super) bytes: u64,
     pub(super) page_bytes: usize,
+    pub(super) addresses: Addresses,
     ledger: Arc<Ledger>,
 }
 
@@ -43,8 +46,19 @@ impl Object {
             id,
             bytes,
             page_bytes,
+            addresses: Addresses::default(),
             ledger: Arc::clone(ledger),
         }
+    }
+
+    /// Cuts a range of the object's bytes at the borders of its pages. Returns for each piece the number of its page, its
+    /// place in that page, and its offset in the range.
+    pub(super) fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>, usize)> {
+        let size = self.page_bytes;
+        (range.start / size..range.end.div_ceil(size)).map(move |page| {
+            let (start, end) = (range.start.max(page * size), range.end.min((page + 1) * size));
+            (page, start - page * size..end - page * size, start - range.start)
+        })
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -3,9 +3,11 @@
 
 use super::cursor::Direction;
 use super::lookup::Depth;
+use super::objects::{Access, ReadError, Runs};
 use super::range::KeyRange;
 use crate::codec::{Malformed, Reader};
 use crate::commit::{ReadHold, Reading};
+use crate::engine::lock;
 use crate::order::Order;
 use crate::tables::{Broken, CHUNKS, DATA, Head, unseal};
 use bytes::Bytes;
@@ -128,9 +130,10 @@ impl Legacy {
     }
 }
 
-/// Walks over a range of the rows. It always waits for the disk.
+/// Walks over a range of the rows.
 pub(super) struct LegacyCursor {
-    rows: redb::Range<'static, &'static [u8], &'static [u8]>,
+    /// Opened by the first step, because that already reads pages.
+    rows: Option<redb::Range<'static, &'static [u8], &'static [u8]>>,
     legacy: Arc<Legacy>,
     /// The keys that are still to come. On a damaged page, redb's walk may leave them or go back.
     rest: KeyRange,
@@ -139,19 +142,48 @@ pub(super) struct LegacyCursor {
 }
 
 impl LegacyCursor {
-    pub(super) fn new(legacy: &Arc<Legacy>, range: &KeyRange) -> Result<LegacyCursor, Broken> {
-        Ok(LegacyCursor {
-            rows: legacy.data.range(&range.start[..]..&range.end[..])?,
+    pub(super) fn new(legacy: &Arc<Legacy>, range: &KeyRange) -> LegacyCursor {
+        LegacyCursor {
+            rows: None,
             legacy: Arc::clone(legacy),
             rest: range.clone(),
             key: Bytes::new(),
             value: Bytes::new(),
-        })
+        }
     }
 
     /// Moves to the next row. Returns `false` at the end.
-    pub(super) fn step(&mut self, direction: Direction) -> Result<bool, Broken> {
-        let Some((key, row)) = direction.next(&mut self.rows).transpose()? else {
+    pub(super) fn step(
+        &mut self,
+        runs: &Runs,
+        direction: Direction,
+        access: Access,
+    ) -> Result<bool, ReadError> {
+        if self.rest.is_empty() {
+            return Ok(false);
+        }
+        if access == Access::CacheOnly && !lock(&runs.recent_scans).covers(&self.rest, direction) {
+            return Err(ReadError::Miss);
+        }
+        let mut passed = self.rest.clone();
+        let has_row = self.read_next(direction)?;
+        match direction {
+            _ if !has_row => {}
+            Direction::Forward => passed.end = self.rest.start.clone(),
+            Direction::Backward => passed.start = self.rest.end.clone(),
+        }
+        if access == Access::Blocking {
+            lock(&runs.recent_scans).record(passed, self.key.len() + self.value.len());
+        }
+        Ok(has_row)
+    }
+
+    fn read_next(&mut self, direction: Direction) -> Result<bool, Broken> {
+        let rows = match &mut self.rows {
+            Some(rows) => rows,
+            unopened => unopened.insert(self.legacy.data.range(&self.rest.start[..]..&self.rest.end[..])?),
+        };
+        let Some((key, row)) = direction.next(rows).transpose()? else {
             return Ok(false);
         };
         let after = super::range::key_after(key.value());

@@ -14,6 +14,7 @@ use super::version::{Part, Partition, Run, Version};
 use crate::codec::{Malformed, Reader, put_bytes, put_varint};
 use crate::commit::Reading;
 use crate::recover::each_row;
+use crate::state_file::StateFile;
 use crate::tables::{Broken, OBJECTS, PARTITIONS, seal, unseal};
 use bytes::Bytes;
 use redb::WriteTransaction;
@@ -26,8 +27,13 @@ pub(super) type Extents = BTreeMap<u64, Arc<Extent>>;
 impl Runs {
     /// Loads the stored version. Objects that it does not name are dropped, and so deleted later. `has_tables` is false
     /// for a file of an older format.
-    pub(crate) fn load(transaction: Reading, has_tables: bool, cache_bytes: usize) -> Result<Runs, Broken> {
-        let runs = Runs::new(cache_bytes);
+    pub(crate) fn load(
+        file: &Arc<StateFile>,
+        transaction: Reading,
+        has_tables: bool,
+        cache_bytes: usize,
+    ) -> Result<Runs, Broken> {
+        let runs = Runs::new(Arc::clone(file), cache_bytes);
         let mut rows = Vec::new();
         let mut extents = Extents::new();
         if has_tables {

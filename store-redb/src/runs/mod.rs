@@ -16,6 +16,7 @@
 //!
 //! This module has the data structures and the readers. `flush.rs` and `merge.rs` in the parent module write them.
 
+mod addresses;
 mod block;
 mod cache;
 mod cursor;
@@ -32,6 +33,7 @@ mod manifest;
 mod objects;
 mod policy;
 mod range;
+mod recent;
 mod version;
 mod writer;
 

@@ -1,14 +1,17 @@
 //! Reads and deletes the bytes of objects. Pages are read through the newest published transaction of redb, so a reader
-//! that holds an old version pins only its own objects.
+//! that holds an old version pins only its own objects. Single blocks take a shorter way first (`addresses.rs`).
 
 use super::block::{Block, Large, checksum};
 use super::cache::Cache;
 use super::extent::{Extent, Ledger, Object, PAGE_NUMBER_BITS};
 use super::index::Summary;
+use super::recent::RecentScans;
 use super::version::{Shape, Version};
 use crate::codec::Malformed;
 use crate::commit::Reading;
 use crate::engine::lock;
+use crate::seeded::{self, RunBug};
+use crate::state_file::StateFile;
 use crate::tables::{Broken, OBJECTS, PAGES};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, TableError, WriteTransaction};
@@ -23,7 +26,7 @@ const LARGE_VALUE_SHARE: usize = 4;
 /// The way in which a reader gets the blocks that are not cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// It fails with [`ReadError::Miss`].
+    /// It reads those that the system has cached, and otherwise fails with [`ReadError::Miss`].
     CacheOnly,
     /// It reads them and caches them.
     Blocking,
@@ -84,6 +87,7 @@ impl View {
 
 /// The state that all readers and writers of runs share.
 pub(crate) struct Runs {
+    pub(super) file: Arc<StateFile>,
     /// `None` once the store is closed.
     view: Mutex<Option<Arc<View>>>,
     shape: Mutex<Shape>,
@@ -92,6 +96,7 @@ pub(crate) struct Runs {
     cache_bytes: usize,
     blocks: Cache<Arc<Block>>,
     large_values: Cache<Bytes>,
+    pub(super) recent_scans: Mutex<RecentScans>,
     pub(crate) hits: AtomicU64,
     pub(crate) misses: AtomicU64,
 }
@@ -101,8 +106,9 @@ pub(super) fn page_key(id: u64, page: usize) -> [u8; 8] {
 }
 
 impl Runs {
-    pub(super) fn new(cache_bytes: usize) -> Runs {
+    pub(super) fn new(file: Arc<StateFile>, cache_bytes: usize) -> Runs {
         Runs {
+            file,
             view: Mutex::default(),
             shape: Mutex::default(),
             ledger: Arc::default(),
@@ -110,6 +116,7 @@ impl Runs {
             cache_bytes,
             blocks: Cache::new(CACHE_SHARDS),
             large_values: Cache::new(1),
+            recent_scans: Mutex::default(),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
         }
@@ -150,14 +157,9 @@ impl Runs {
         let view = self.view()?;
         let pages = view.pages.as_ref().ok_or(MISSING)?;
         let mut bytes = Vec::with_capacity(range.len());
-        while bytes.len() < range.len() {
-            let at = range.start + bytes.len();
-            let page = pages
-                .get(&page_key(object.id, at / object.page_bytes))?
-                .ok_or(MISSING)?;
-            let start = at % object.page_bytes;
-            let end = object.page_bytes.min(start + range.end - at);
-            bytes.extend_from_slice(page.value().get(start..end).ok_or(MISSING)?);
+        for (page, within, _) in object.pieces(range) {
+            let page = pages.get(&page_key(object.id, page))?.ok_or(MISSING)?;
+            bytes.extend_from_slice(page.value().get(within).ok_or(MISSING)?);
         }
         Ok(bytes)
     }
@@ -190,9 +192,7 @@ impl Runs {
             return Ok(block);
         }
         let place = self.summary(extent, access)?.place(&(number..number + 1));
-        self.begin_read(access)?;
-        let stored = self.read(&extent.object, place.clone())?;
-        let block = Arc::new(Block::decode(extent.object.id, place.start, &stored)?);
+        let block = Arc::new(self.read_block(&extent.object, place, access)?);
         if access != Access::Bulk {
             self.blocks.insert(
                 key,
@@ -202,6 +202,20 @@ impl Runs {
             );
         }
         Ok(block)
+    }
+
+    fn read_block(&self, object: &Object, place: Range<usize>, access: Access) -> Result<Block, ReadError> {
+        if let Some(block) = self.read_direct(object, place.clone(), access) {
+            self.misses
+                .fetch_add(u64::from(access != Access::Bulk), Ordering::Relaxed);
+            return Ok(block);
+        }
+        self.begin_read(access)?;
+        if seeded::is_on(RunBug::TrustsAddresses) {
+            return Err(Malformed("a block is not at its address").into());
+        }
+        let stored = self.read(object, place.clone())?;
+        Ok(Block::decode_owned(object.id, place.start, stored)?)
     }
 
     /// Returns the whole of a large value that a row of `extent` names.

@@ -152,7 +152,7 @@ pub enum AnyBug {
 }
 
 impl AnyBug {
-    /// Returns all seeded bugs.
+    /// Returns all seeded bugs that the crash proof is meant to find.
     pub fn all() -> impl Iterator<Item = AnyBug> {
         let runs = [
             RunBug::PublishesUnwritten,
@@ -175,6 +175,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::DropsTombstones | RunBug::ConversionSkipsRows) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],
             AnyBug::Runs(RunBug::PunchesLivePages) => &["[integrity]"],
+            AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }
 

@@ -312,6 +312,11 @@ impl Disk for SimDisk {
         Ok(())
     }
 
+    /// Every other page counts as cached, so that tests take both ways of reading.
+    fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
+        (offset / PAGE as u64).is_multiple_of(2) && self.read_at(offset, out).is_ok()
+    }
+
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let range = offset..offset + data.len() as u64;
         self.change(Operation::Write(range), Change::Write(offset, data.into()))

@@ -4,7 +4,9 @@
 use super::is_thorough;
 use super::reads::{GROUPS, Node, begins};
 use super::world::{Random, options};
-use crate::testing::{Task, assert_no_leaked_pages, downgrade, stored_rows, tidy_step};
+use crate::testing::{
+    Ended, RunBug, Task, assert_no_leaked_pages, downgrade, stored_rows, tidy_step, with_run_bug,
+};
 use crate::{Head, Options, WorkerState};
 use bytes::Bytes;
 use multiraft::LoadId;
@@ -267,4 +269,85 @@ fn every_read_equals_the_model_while_another_thread_merges() {
         });
         subject.finish();
     }
+}
+
+/// Returns a store with `keys` flushed rows of 500 bytes in its first group, whose cache holds almost nothing.
+fn uncached(memtable_bytes: u64, keys: u64) -> Subject {
+    let mut subject = Subject::new(0, true);
+    subject.node = Node::open_with(Options {
+        memtable_bytes,
+        cache_bytes: 1 << 10,
+        ..options(1)
+    });
+    subject.overwrite(0..keys);
+    subject
+}
+
+impl Subject {
+    /// Gives these keys of the first group new values, and flushes them.
+    fn overwrite(&mut self, keys: impl Iterator<Item = u64>) {
+        for key in keys.map(u64::to_be_bytes) {
+            let value: Bytes = (0..500).map(|_| self.random.any() as u8).collect();
+            self.node.state.put(GROUPS[0], &key, value.clone());
+            self.maps[0].insert(key.to_vec(), value);
+        }
+        self.node.freeze();
+        assert!(self.node.store.checkpoint_once());
+    }
+
+    fn get_all(&self) {
+        for (key, value) in &self.maps[0] {
+            assert_eq!(self.node.state.get(GROUPS[0], key).as_ref(), Some(value));
+        }
+    }
+}
+
+#[test]
+fn a_worker_reads_the_blocks_that_the_system_has_cached_by_itself() {
+    // The first size gives pages that share redb's leaves, and the second gives pages that fill them.
+    for memtable_bytes in [16 << 10, 16 << 20] {
+        let subject = uncached(memtable_bytes, 4000);
+        let hits = || {
+            let found = subject.maps[0].iter().step_by(16).filter_map(|(key, value)| {
+                let found = subject.node.state.try_get(GROUPS[0], key).ok()?;
+                assert_eq!(found.as_ref(), Some(value));
+                Some(())
+            });
+            found.count()
+        };
+        assert_eq!(hits(), 0, "finding the addresses may wait for the disk");
+        // With the bug, a read fails unless it finds its block at the first address.
+        with_run_bug(RunBug::TrustsAddresses, || subject.get_all());
+        // The simulated disk has cached every other page.
+        assert!((50..200).contains(&hits()), "{} of 250", hits());
+    }
+}
+
+#[test]
+fn a_read_finds_a_page_that_redb_has_moved() {
+    let churn = || {
+        let mut subject = uncached(16 << 10, 200);
+        for round in 0..10 {
+            subject.get_all();
+            subject.overwrite(20 * round..20 * round + 20);
+            while subject.node.store.tidy_once() {}
+        }
+    };
+    churn();
+    let ended = std::panic::catch_unwind(|| with_run_bug(RunBug::TrustsAddresses, churn));
+    let ended = ended.expect_err("INVALID: no page moved").downcast::<Ended>();
+    assert!(ended.unwrap().message.contains("not at its address"));
+}
+
+#[test]
+fn a_scan_of_unconverted_rows_does_not_wait_for_the_disk() {
+    let mut subject = Subject::new(0, true);
+    subject.overwrite(0..300);
+    downgrade(&subject.node.store);
+    let state = &subject.node.state;
+    let visit = &mut |_: &[u8], _: &[u8]| panic!("no row was loaded");
+    assert!(state.try_scan(GROUPS[0], &[], None, visit).is_err());
+    assert!(state.try_scan_back(GROUPS[0], &[], None, visit).is_err());
+    while subject.node.store.load_once() {}
+    (3..6).for_each(|form| subject.check_scan(0, (&[], None), usize::MAX, form));
 }

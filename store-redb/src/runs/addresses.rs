@@ -1,0 +1,87 @@
+//! Reads blocks at their addresses in the state file, past redb. Such a read copies 4 KiB instead of a page of 16 KiB, and it
+//! can fail instead of waiting for the disk. A worker therefore reads the blocks that the system has cached by itself.
+//!
+//! Addresses are only hints. They are found in redb's branch pages at first use, and are never stored. redb moves a row when
+//! it rewrites a leaf that the row shares with others, and the old place may then hold anything. The checksum of a block
+//! covers its object and its offset, so the reader notices that. It then reads through redb, which alone reports damage.
+
+use super::block::Block;
+use super::extent::{Object, PAGE_NUMBER_BITS};
+use super::objects::{Access, Runs};
+use crate::codec::Malformed;
+use crate::pages::Commit;
+use crate::seeded::{self, RunBug};
+use crate::tables::{Broken, PAGES};
+use redb::TableHandle;
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// No page has this address, because redb's header lies there.
+const UNKNOWN: u64 = 0;
+
+/// The offsets in the state file at which the pages of an object were last found.
+#[derive(Debug, Default)]
+pub(super) struct Addresses(OnceLock<Box<[AtomicU64]>>);
+
+impl Addresses {
+    fn get(&self, page: usize) -> Option<u64> {
+        Some(self.0.get()?.get(page)?.load(Ordering::Relaxed)).filter(|address| *address != UNKNOWN)
+    }
+}
+
+impl Runs {
+    /// Returns the block at `place` of an object, or `None` if the caller must read it through redb. With
+    /// [`Access::CacheOnly`], it does not wait for the disk.
+    pub(super) fn read_direct(&self, object: &Object, place: Range<usize>, access: Access) -> Option<Block> {
+        let block = self.read_at_addresses(object, place.clone(), access);
+        if block.is_some() || access == Access::CacheOnly {
+            return block;
+        }
+        if !seeded::is_on(RunBug::TrustsAddresses) || object.addresses.0.get().is_none() {
+            self.locate(object).ok()?;
+        }
+        self.read_at_addresses(object, place, access)
+    }
+
+    fn read_at_addresses(&self, object: &Object, place: Range<usize>, access: Access) -> Option<Block> {
+        object.addresses.0.get()?;
+        let mut stored = vec![0; place.len()];
+        for (page, within, at) in object.pieces(place.clone()) {
+            let offset = object.addresses.get(page)? + within.start as u64;
+            let out = &mut stored[at..][..within.len()];
+            let is_read = match access {
+                Access::CacheOnly => self.file.read_cached(offset, out),
+                Access::Blocking | Access::Bulk => self.file.read_scattered(offset, out).is_ok(),
+            };
+            if !is_read {
+                return None;
+            }
+        }
+        Block::decode_owned(object.id, place.start, stored).ok()
+    }
+
+    /// Finds the addresses of all pages of an object in the last durable commit.
+    fn locate(&self, object: &Object) -> Result<(), Broken> {
+        // redb does not reuse the pages of a later commit while the transaction of this view is open.
+        let _pinned = self.view()?;
+        let header = self.file.head().bytes;
+        let commit = Commit::decode(&header.ok_or(Malformed("redb's header is being written"))?)?;
+        let (bytes, first) = (object.bytes as usize, object.id << PAGE_NUMBER_BITS);
+        let pages = bytes.div_ceil(object.page_bytes);
+        let length_of = |key: u64| {
+            object
+                .page_bytes
+                .min(bytes - (key - first) as usize * object.page_bytes)
+        };
+        let read = |offset: u64, out: &mut [u8]| Ok(self.file.read_scattered(offset, out)?);
+        let table = commit.table::<Broken>(PAGES.name(), &read)?;
+        let found = commit.locate_values(table, first..first + pages as u64, length_of, &read)?;
+        let unknown = || (0..pages).map(|_| AtomicU64::new(UNKNOWN)).collect();
+        let addresses = object.addresses.0.get_or_init(unknown);
+        for (key, address) in found {
+            addresses[(key - first) as usize].store(address, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}

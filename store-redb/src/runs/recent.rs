@@ -1,0 +1,40 @@
+//! Remembers which rows of format 2 were scanned recently. redb cannot read without the risk of waiting for the disk, so a
+//! worker scans only the rows that a load has just passed. Their pages are then in redb's cache or in the system's.
+
+use super::cursor::Direction;
+use super::range::KeyRange;
+use std::collections::VecDeque;
+
+/// A range stops growing at this size, so that its oldest rows can be forgotten.
+const RANGE_BYTES_MAX: usize = 1 << 20;
+const RANGES_MAX: usize = 256;
+
+/// Ranges of keys with the bytes of their rows, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct RecentScans(VecDeque<(KeyRange, usize)>);
+
+impl RecentScans {
+    /// Returns `true` if the first row of a walk over `rest` was passed recently.
+    pub(super) fn covers(&self, rest: &KeyRange, direction: Direction) -> bool {
+        let covers = |(range, _): &(KeyRange, usize)| match direction {
+            Direction::Forward => range.start <= rest.start && rest.start < range.end,
+            Direction::Backward => range.start < rest.end && rest.end <= range.end,
+        };
+        self.0.iter().rev().any(covers)
+    }
+
+    /// Records that a walk has passed these `keys`, whose rows have this many `bytes`.
+    pub(super) fn record(&mut self, keys: KeyRange, bytes: usize) {
+        let may_grow = |(range, size): &&mut (KeyRange, usize)| {
+            *size < RANGE_BYTES_MAX && range.start <= keys.end && keys.start <= range.end
+        };
+        if let Some((range, size)) = self.0.iter_mut().rev().find(may_grow) {
+            range.start = keys.start.min(range.start.clone());
+            range.end = keys.end.max(range.end.clone());
+            *size += bytes;
+        } else {
+            self.0.drain(..(self.0.len() + 1).saturating_sub(RANGES_MAX));
+            self.0.push_back((keys, bytes));
+        }
+    }
+}
