@@ -52,6 +52,9 @@ struct SentEntries {
     new_bytes: usize,
     resent_bytes: usize,
     largest_append: usize,
+    /// The follower has reported a loss, and the leader has not resent anything since. The leader may still send new
+    /// entries first, because the report waits in its inbox behind other events.
+    may_rewind: bool,
 }
 
 impl World {
@@ -96,9 +99,14 @@ impl World {
             return;
         };
         let bytes: usize = entries.iter().map(Entry::cost).sum();
-        let Some(last) = entries.last() else { return };
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+            return;
+        };
         let key = (*group, envelope.term, envelope.to);
         let sent = self.bandwidth.sent.entry(key).or_default();
+        if sent.may_rewind && first.id.index <= sent.last {
+            *sent = SentEntries::default();
+        }
         let copies = entries.iter().filter(|entry| entry.id.index <= sent.last);
         let resent: usize = copies.map(Entry::cost).sum();
         sent.last = sent.last.max(last.id.index);
@@ -111,16 +119,21 @@ impl World {
         }
     }
 
-    /// Allows a leader to resend, if this message to it reports a loss: a rejection, or a restart.
+    /// Allows a leader to resend once, if this message to it reports a loss: a rejection, or a restart.
     pub(super) fn note_loss_report(&mut self, GroupMessage { group, envelope }: &GroupMessage) {
         if let Message::AppendReply(AppendOutcome::Rejected { .. })
         | Message::HeartbeatReply {
             matched: Index(0), ..
         } = envelope.message
         {
-            self.bandwidth
-                .sent
-                .remove(&(*group, envelope.term, envelope.from));
+            let key = (*group, envelope.term, envelope.from);
+            if let Some(sent) = self.bandwidth.sent.get_mut(&key) {
+                *sent = SentEntries {
+                    last: sent.last,
+                    may_rewind: true,
+                    ..SentEntries::default()
+                };
+            }
         }
     }
 }

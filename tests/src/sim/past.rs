@@ -117,12 +117,21 @@ impl World {
         for node in order.map(NodeId) {
             let process = &self.nodes[at(node)];
             let is_away = self.past.right.contains_key(&node) || self.placing.gone.contains(&node);
-            if !is_away && !rules_alone(&process.ledgers) {
+            if !is_away && !rules_alone(&process.ledgers) && !self.is_sole_voter(node) {
                 let copy = process.copy(&mut self.plan.rng().fork("copy"));
                 self.past.copy = Some((node, copy));
                 return;
             }
         }
+    }
+
+    /// Returns `true` if the node is the only voter of some group. Its disk may not show that yet: a sole founder whose first
+    /// write is not durable would found the group again from the copy, and lead it alone.
+    fn is_sole_voter(&self, node: NodeId) -> bool {
+        self.members.groups().into_iter().any(|group| {
+            let Membership { voters, nodes, .. } = &self.members.latest(group).1;
+            voters.iter().all(|voter| nodes.get(voter) == Some(&node))
+        })
     }
 
     /// Every other node has heard of more than the copy knows, or will with its first start.
