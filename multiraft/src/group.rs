@@ -8,7 +8,7 @@ use crate::types::{
     Entry, EntryId, GroupId, Index, Instant, Life, Membership, NodeId, Payload, Refusal, ReplicaId, Stamp,
     Ticket,
 };
-use crate::waiters::{Answers, Waiters, refusal};
+use crate::waiters::{Answers, ReadHorizon, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
 use crate::worker::{ChildCampaigns, Clock, GroupLoads, Installing};
 use bytes::Bytes;
@@ -287,14 +287,25 @@ impl Group {
         limits: (&mut usize, &dyn Fn() -> bool),
         answers: &mut Answers,
     ) -> u64 {
-        let replica = (&mut self.replica, self.applied.index);
+        let horizon = self.read_horizon();
+        let replica = (&mut self.replica, horizon);
         self.waiters
             .serve(replica, (group, machine), now, limits, answers)
     }
 
     /// True if reads could be evaluated now, but for the room.
     pub(crate) fn has_reads_left(&self) -> bool {
-        self.waiters.has_reads_left(self.applied.index)
+        self.waiters.has_reads_left(self.read_horizon())
+    }
+
+    /// Returns how far reads can be served. They overtake only committed entries, and only while those wait for a load.
+    fn read_horizon(&self) -> ReadHorizon {
+        let applied = self.applied.index;
+        let ahead = match self.loads.is_waiting() && self.installing.is_none() {
+            true => self.replica.commit_index(),
+            false => applied,
+        };
+        ReadHorizon { applied, ahead }
     }
 
     /// Answers those that have waited too long.

@@ -13,7 +13,8 @@
 //!    one [`LogBatch`] that carries the frames that may leave only after its fsync;
 //! 6. send, submit;
 //! 7. apply what is committed, evaluate reads whose index is applied, answer; entries and reads that need the disk wait for a
-//!    later turn ([`StateMachine::prepare`], [`StateMachine::try_query`]);
+//!    later turn ([`StateMachine::prepare`], [`StateMachine::try_query`]), and reads may overtake such entries
+//!    ([`StateMachine::try_query_ahead`]);
 //! 8. if a checkpoint is wanted, freeze: the state machine first, then one row per changed group.
 //!
 //! ```text
@@ -63,7 +64,7 @@ pub use event::{Control, Event};
 pub use inbox::{Doorbell, Events, Inbox, InboxLimits, InboxSender, SilentBell};
 #[allow(deprecated)]
 pub use machine::Offspring;
-pub use machine::{LoadId, Queried, SplitChild, StateMachine};
+pub use machine::{LoadId, Queried, SplitChild, StateMachine, Unapplied};
 pub use neighbours::{Beat, Liveness, Neighbours, Presence, Sight};
 pub use network::{Frame, Lane, Outgoing, RaftNetwork};
 pub use raft_core::{

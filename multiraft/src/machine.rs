@@ -3,6 +3,7 @@
 use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Membership, NodeId, ReplicaId, Stamp, Term};
 use bytes::Bytes;
+use raft_core::Replica;
 
 /// What a read found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +18,67 @@ pub enum Queried {
 /// Names a read from the disk that runs in the background. IDs ascend in the order in which the reads were requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoadId(pub u64);
+
+/// The committed entries that a read must reflect and that are not applied yet. There is at least one.
+#[derive(Clone, Copy, Debug)]
+pub struct Unapplied<'a> {
+    source: Source<'a>,
+    applied: Index,
+    last: Index,
+}
+
+/// The place that holds the entries of an [`Unapplied`].
+#[derive(Clone, Copy, Debug)]
+enum Source<'a> {
+    Log(&'a Replica),
+    Slice(&'a [Entry]),
+}
+
+impl<'a> Unapplied<'a> {
+    /// Wraps consecutive entries that directly follow the applied state, for tests of a state machine.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `entries` is empty.
+    pub fn new(entries: &'a [Entry]) -> Self {
+        Unapplied {
+            source: Source::Slice(entries),
+            applied: entries[0].id.index.previous(),
+            last: entries[entries.len() - 1].id.index,
+        }
+    }
+
+    /// Names the entries of `replica` behind `applied`, up to and including `last`.
+    pub(crate) fn in_log(replica: &'a Replica, applied: Index, last: Index) -> Self {
+        Unapplied {
+            source: Source::Log(replica),
+            applied,
+            last,
+        }
+    }
+
+    /// Returns the index of the last applied entry, which precedes these entries.
+    pub fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// Returns the index of the last of these entries.
+    pub fn last(&self) -> Index {
+        self.last
+    }
+
+    /// Returns those of the entries that lie behind `index`, in order and without gaps. Returns none if they are not in
+    /// memory, so the caller must check that it has reached [`last`](Self::last).
+    pub fn after(&self, index: Index) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        let (after, last) = (index.max(self.applied), self.last);
+        let (log, slice) = match self.source {
+            Source::Log(replica) => (Some(replica.committed_after(after)), &[][..]),
+            Source::Slice(all) => (None, &all[all.partition_point(|entry| entry.id.index <= after)..]),
+        };
+        let entries = log.into_iter().flatten().chain(slice);
+        entries.take_while(move |entry| entry.id.index <= last)
+    }
+}
 
 /// A group that an entry split off another one. Its log begins after [`SplitChild::BASE`], on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +148,27 @@ pub trait StateMachine {
     /// calls `query` after [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds.
     fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
         Ok(self.query(group, query, stamp))
+    }
+    /// Answers a read before the `unapplied` entries that it must reflect, if they provably cannot change its answer. The
+    /// answer must be exactly the one that [`query`](Self::query) would give after applying them. Returns `None` if that
+    /// is not certain, and the read then waits for the entries. Must not block, and must not change the state.
+    ///
+    /// The worker calls this only while the group's entries wait for a load, and it may ask again after it has applied some
+    /// of them. Committed entries never change, so the machine may remember what it has learned from them until they are
+    /// applied or a snapshot replaces the state.
+    ///
+    /// # Errors
+    ///
+    /// Returns the last load that the read needs, as [`try_query`](Self::try_query) does.
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, LoadId> {
+        let _ = (group, query, stamp, unapplied);
+        Ok(None)
     }
     /// Returns the ID up to which all loads have ended. Called at the end of every turn in which something waits for a
     /// load. When the value next advances, the machine must wake the worker with an event, such as a

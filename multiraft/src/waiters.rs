@@ -2,7 +2,7 @@
 //! waiter gets; what the replica decides is raft-core's.
 
 use crate::limits::{LOAD_ROUNDS_MAX, READ_BYTES};
-use crate::machine::{LoadId, Queried, StateMachine};
+use crate::machine::{LoadId, Queried, StateMachine, Unapplied};
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Outcome, Payload, Refusal, Stamp, Term, Ticket};
 use bytes::Bytes;
 use raft_core::{LeadershipChange, MemberChange, ReadGrant, ReadId, ReadPolicy, Refused, Replica};
@@ -55,20 +55,37 @@ struct Query {
 }
 
 impl Query {
-    /// Evaluates the read, or returns the load that it must wait for.
+    /// Evaluates the read, or returns the load that it must wait for. Returns `None` if it must wait for the `unapplied`
+    /// entries.
     fn evaluate<M: StateMachine>(
         &mut self,
         group: GroupId,
         machine: &mut M,
         stamp: Stamp,
-    ) -> Result<Queried, LoadId> {
+        unapplied: Option<Unapplied<'_>>,
+    ) -> Result<Option<Queried>, LoadId> {
         if self.rounds == LOAD_ROUNDS_MAX {
-            return Ok(machine.query(group, &self.query, stamp));
+            return Ok(unapplied
+                .is_none()
+                .then(|| machine.query(group, &self.query, stamp)));
         }
-        let queried = machine.try_query(group, &self.query, stamp);
+        let queried = match unapplied {
+            None => machine.try_query(group, &self.query, stamp).map(Some),
+            Some(unapplied) => machine
+                .try_query_ahead(group, &self.query, stamp, unapplied)
+                .map(|answer| answer.map(Queried::Answer)),
+        };
         self.rounds += u8::from(queried.is_err());
         queried
     }
+}
+
+/// The positions in a group's log that decide which reads can be evaluated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadHorizon {
+    pub(crate) applied: Index,
+    /// Reads with an index up to this one may try to overtake the entries behind `applied`.
+    pub(crate) ahead: Index,
 }
 
 /// A proposal in the log, not yet applied.
@@ -94,7 +111,15 @@ struct Granted {
     stamp: Stamp,
     /// Where nobody leads: refused when the index is not applied by then.
     until: Instant,
+    /// The applied index at which these reads last failed to overtake entries. They try again when it has advanced.
+    held_at: Option<Index>,
     queries: Vec<Query>,
+}
+
+impl Granted {
+    fn is_due(&self, ReadHorizon { applied, ahead }: ReadHorizon) -> bool {
+        self.index <= applied || self.index <= ahead && self.held_at != Some(applied)
+    }
 }
 
 /// What a request that the replica does not take is told.
@@ -297,6 +322,7 @@ impl Waiters {
                 index: grant.index,
                 stamp,
                 until,
+                held_at: None,
                 queries,
             });
         }
@@ -383,9 +409,12 @@ impl Waiters {
     /// Evaluates granted reads whose index is applied. Reads that need a later group clock wait for one stamp-only
     /// entry, all together, and are evaluated again with the same stamp. Once there is no `room` left, or it `is_late`, each group serves
     /// one a turn: the others wait for the next.
+    ///
+    /// A read with a later index within the `horizon` is answered too, if the state machine proves that the entries up to
+    /// that index cannot change the answer.
     pub(crate) fn serve<M: StateMachine>(
         &mut self,
-        (replica, applied): (&mut Replica, Index),
+        (replica, horizon): (&mut Replica, ReadHorizon),
         (group, machine): (GroupId, &mut M),
         now: Instant,
         (room, is_late): (&mut usize, &dyn Fn() -> bool),
@@ -393,22 +422,27 @@ impl Waiters {
     ) -> u64 {
         let (mut served, mut looked) = (0, 0);
         let (mut early, mut left) = (Vec::new(), Vec::new());
-        for granted in self.granted.extract_if(.., |granted| granted.index <= applied) {
-            let Granted { stamp, until, .. } = granted;
-            let mut queries = granted.queries.into_iter();
+        let applied = horizon.applied;
+        for granted in self.granted.extract_if(.., |granted| granted.is_due(horizon)) {
+            let Granted {
+                index, stamp, until, ..
+            } = granted;
+            let unapplied = (index > applied).then(|| Unapplied::in_log(replica, applied, index));
+            let (mut queries, mut held) = (granted.queries.into_iter(), Vec::new());
             while (*room > 0 || looked == 0)
                 && let Some(mut query) = queries.next()
             {
                 looked += 1;
                 *room = room.saturating_sub(READ_BYTES + query.query.len());
-                match query.evaluate(group, machine, stamp) {
-                    Ok(Queried::Answer(bytes)) => {
+                match query.evaluate(group, machine, stamp, unapplied) {
+                    Ok(Some(Queried::Answer(bytes))) => {
                         served += 1;
                         *room = room.saturating_sub(bytes.len());
                         self.reads -= 1;
                         answers.push((query.ticket, Outcome::Answered(bytes)));
                     }
-                    Ok(Queried::AdvanceClock) => early.push((stamp, until, query)),
+                    Ok(Some(Queried::AdvanceClock)) => early.push((stamp, until, query)),
+                    Ok(None) => held.push(query),
                     Err(load) => {
                         let queries = vec![query];
                         self.loading.push_back((load, Granted { queries, ..granted }));
@@ -417,6 +451,13 @@ impl Waiters {
                 if is_late() {
                     *room = 0;
                 }
+            }
+            if !held.is_empty() {
+                left.push(Granted {
+                    held_at: Some(applied),
+                    queries: held,
+                    ..granted
+                });
             }
             if queries.len() > 0 {
                 let queries = queries.collect();
@@ -444,6 +485,7 @@ impl Waiters {
                     index,
                     stamp,
                     until,
+                    held_at: None,
                     queries: vec![query],
                 });
                 self.granted.extend(granted);
@@ -472,8 +514,8 @@ impl Waiters {
     }
 
     /// True if reads could be evaluated now, but for the room.
-    pub(crate) fn has_reads_left(&self, applied: Index) -> bool {
-        self.granted.iter().any(|granted| granted.index <= applied)
+    pub(crate) fn has_reads_left(&self, horizon: ReadHorizon) -> bool {
+        self.granted.iter().any(|granted| granted.is_due(horizon))
     }
 
     /// Gives up on proposals whose outcome has not shown in time, and on reads that a follower's state is not ready for: one

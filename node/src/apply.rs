@@ -5,6 +5,7 @@
 use crate::audit::Audit;
 use crate::descriptor::RangeDescriptor;
 use crate::kv::clock_repair::Repairs;
+use crate::kv::pending::PendingWrites;
 use crate::kv::{self, Outlook, Span};
 use crate::merge::steps::Frozen;
 use crate::merge::{self, is_merge};
@@ -19,7 +20,7 @@ use loads::Counted;
 use multiraft::host::HostClock;
 use multiraft::{
     Clock, CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReplicaId,
-    RestoredGroup, SplitChild, Stamp, StateMachine,
+    RestoredGroup, SplitChild, Stamp, StateMachine, Unapplied,
 };
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -98,6 +99,8 @@ struct Local {
     is_barred: bool,
     /// It serves no key: its left neighbour is about to have them.
     frozen: Option<Frozen>,
+    /// The keys of the entries that reads have tried to overtake. `None` once those entries are applied.
+    pending: Option<Box<PendingWrites>>,
 }
 
 /// The time of each group on this node, and when its next key may expire, for `ranges/upkeep.rs`, which proposes stamps.
@@ -246,6 +249,9 @@ impl Machine {
         }
         if let Some(last) = entries.last() {
             self.state.mark_applied(group, last.id);
+            local
+                .pending
+                .take_if(|pending| pending.is_obsolete(last.id.index));
         }
         local.heard(entries, self.now);
         self.watch.trace.applied(group, since);
@@ -297,6 +303,21 @@ impl StateMachine for Machine {
         rows.finish()?;
         local.load.read(query);
         Ok(queried)
+    }
+
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, LoadId> {
+        let local = self.groups.get_mut(&group);
+        let local = local.expect("groups are opened before they are read");
+        let rows = CachedRows::new(&self.state, group);
+        let answer = local.evaluate_ahead(&rows, query, stamp, unapplied);
+        rows.finish()?;
+        Ok(answer.inspect(|_| local.load.read(query)))
     }
 
     fn loaded(&mut self) -> LoadId {
@@ -393,6 +414,7 @@ impl StateMachine for Machine {
             audited: None,
             is_barred: barred.is_some(),
             frozen: None,
+            pending: None,
         };
         if let Some(barred) = barred {
             self.watch.audits.bar(group, barred);

@@ -358,6 +358,16 @@ impl Log {
         self.tail.iter().flat_map(|run| &run.entries).chain(&self.open)
     }
 
+    /// Returns the entries behind `after` without copying them. Returns none if the first of them is not in memory.
+    pub(crate) fn after(&self, after: Index) -> impl Iterator<Item = &Entry> {
+        let from = self.tail.partition_point(|run| run.last <= after);
+        let runs = self.tail.range(from..).map(|run| &run.entries[..]);
+        let is_in_memory = after >= self.cold;
+        runs.chain([&self.open[..]])
+            .take_while(move |_| is_in_memory)
+            .flat_map(move |run| &run[run.partition_point(|entry| entry.id.index <= after)..])
+    }
+
     /// The entries `first..=last`, which must be in memory.
     pub(crate) fn slice(&mut self, first: Index, last: Index) -> Entries {
         assert!(

@@ -686,6 +686,18 @@ impl Replica {
         }
     }
 
+    /// Returns the last index that this replica knows to be committed.
+    pub fn commit_index(&self) -> Index {
+        self.marks.commit
+    }
+
+    /// Returns the committed entries behind `after` in order, without handing them out. They need not be durable here.
+    /// Returns none if the first of them has left memory, which only happens once it is applied or a snapshot covers it.
+    pub fn committed_after(&self, after: Index) -> impl Iterator<Item = &Entry> {
+        let entries = self.log.after(after);
+        entries.take_while(|entry| entry.id.index <= self.marks.commit)
+    }
+
     /// All that was decided is durable.
     pub fn is_durable(&self) -> bool {
         self.writes.hard_durable() == self.hard && self.writes.durable() == self.log.last().index

@@ -35,6 +35,8 @@ pub(crate) struct Cache {
     pub(crate) loaded: u64,
     /// The number of entries in each call of `prepare`.
     pub(crate) prepared: Vec<usize>,
+    /// The number of unapplied entries in each call of `try_query_ahead`.
+    pub(crate) asked_ahead: Vec<usize>,
 }
 
 #[cfg(test)]
@@ -140,6 +142,25 @@ impl StateMachine for Tally {
     #[cfg(test)]
     fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, crate::LoadId> {
         self.cache.read(query).map(|()| self.query(group, query, stamp))
+    }
+
+    /// Lets the query `ahead` overtake commands that add 0.
+    #[cfg(test)]
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        _stamp: Stamp,
+        unapplied: crate::Unapplied<'_>,
+    ) -> Result<Option<Bytes>, crate::LoadId> {
+        let entries: Vec<&Entry> = unapplied.after(self.groups[&group].applied.index).collect();
+        assert_eq!(entries.len() as u64, unapplied.last().0 - unapplied.applied().0);
+        self.cache.asked_ahead.push(entries.len());
+        let adds_nothing = |entry: &&Entry| matches!(&entry.payload, Payload::Command(_, command) if *command == Tally::add(0));
+        if query != "ahead" || !entries.iter().all(adds_nothing) {
+            return Ok(None);
+        }
+        self.cache.read(query).map(|()| Some(Tally::add(self.sum(group))))
     }
 
     #[cfg(test)]

@@ -7,6 +7,8 @@
 //!   newer entries cannot starve it. A read that needs a load waits in its group's `Waiters` in the same way.
 //! * **Shrinking.** A batch that misses again may be evicting its own rows, so it shrinks with each further round. The attempt
 //!   after [`LOAD_ROUNDS_MAX`] rounds blocks, and it covers a single entry.
+//! * **Overtaking.** While a group's entries wait for a load, its reads do not wait for those that cannot change their
+//!   answers ([`StateMachine::try_query_ahead`]).
 //! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so that the loads
 //!   overlap with replication. A group whose rows are all in memory does not pay for that. Entries more than one
 //!   batch beyond the applied state are not prefetched, because their rows could be evicted before they are used.
@@ -58,6 +60,11 @@ pub(crate) struct GroupLoads {
 }
 
 impl GroupLoads {
+    /// Returns `true` while the group's committed entries wait for a load.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.awaited.is_some()
+    }
+
     /// Returns `true` if the group has needed loads recently and is too far behind to take more entries.
     pub(super) fn is_backlogged(&self, replica: &Replica) -> bool {
         self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX

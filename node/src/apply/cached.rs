@@ -1,4 +1,4 @@
-//! Reads that never wait for the disk, for `StateMachine::prepare` and `StateMachine::try_query`.
+//! Reads that never wait for the disk, for `StateMachine::prepare`, `try_query` and `try_query_ahead`.
 //!
 //! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
@@ -7,10 +7,11 @@ use super::{Local, borders, is_of_the_range};
 use crate::audit::Step;
 use crate::kv::State;
 use crate::kv::clock_repair::Repair;
+use crate::kv::pending::{has_deadline, point_keys};
 use crate::kv::prefetch::Prefetch;
 use crate::kv::state::{Visit, VisitHeads};
 use bytes::Bytes;
-use multiraft::{Entry, GroupId, LoadId, Payload};
+use multiraft::{Entry, GroupId, LoadId, Payload, Queried, Stamp, Unapplied};
 use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
 use store_redb::WorkerState;
@@ -120,6 +121,34 @@ impl State for CachedRows<'_> {
 }
 
 impl Local {
+    /// Answers a read if the `unapplied` entries cannot change its answer (`kv/pending.rs`).
+    pub(super) fn evaluate_ahead(
+        &mut self,
+        rows: &CachedRows<'_>,
+        query: &[u8],
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Option<Bytes> {
+        if self.range.group == GroupId::META || self.frozen.is_some() || self.repairs.is_unfinished() {
+            return None;
+        }
+        let keys = point_keys(query)?;
+        if !self.pending.get_or_insert_default().spares(&keys, unapplied) {
+            return None;
+        }
+        let span = self.range.span();
+        if keys
+            .iter()
+            .any(|key| span.contains(key.0) && has_deadline(rows, *key))
+        {
+            return None;
+        }
+        match self.evaluate(rows, query, stamp) {
+            Queried::Answer(answer) => Some(answer),
+            Queried::AdvanceClock => None,
+        }
+    }
+
     /// Reads the rows that applying `entries` will read.
     pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry]) {
         if self.range.group == GroupId::META {

@@ -3,7 +3,7 @@
 use super::tests::{birth, watch};
 use super::*;
 use crate::audit;
-use crate::kv::{Command, Look, Query, Scan, Slice};
+use crate::kv::{Command, Condition, Lifetime, Look, Query, Scan, Slice};
 use multiraft::{
     Completion, CompletionSink, GroupRow, GroupWrite, Life, LogBatch, Membership, RaftStorage, WriteId,
 };
@@ -176,5 +176,77 @@ fn a_cold_query_is_answered_only_from_all_its_rows_and_counted_once() {
         assert!(rounds > 0);
         assert_eq!(cold.machine.groups[&GROUP].load.reads(), 1);
         assert_eq!(answer, cold.machine.query(GROUP, &query, Stamp(1000)));
+    }
+}
+
+#[test]
+fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() {
+    let mut cold = Cold::new();
+    let [hot, written, expiring, absent] = [&b"key 000"[..], b"key 199", b"expiring", b"none"].map(Slice);
+    let set = Command::Set {
+        key: expiring,
+        value: hot,
+        condition: Condition::Always,
+        lifetime: Lifetime::After(500),
+        get: false,
+    };
+    cold.apply([set.encode()]);
+    let mut pending = entries(KEYS as u64 + 3, [put("key 199", 1), put("new", 1)]);
+    pending[1].payload = Payload::Noop(Stamp(2000));
+    let (keys, values) = (vec![hot, absent], true);
+    let overtaking = [
+        Query::Get { key: hot }.encode(),
+        Query::Get { key: absent }.encode(),
+        Query::Length { key: Slice(b"large") }.encode(),
+        Query::Exists { keys: keys.clone() }.encode(),
+        Look { keys, values }.encode(),
+    ];
+    let waiting = [
+        Query::Get { key: written },
+        Query::Get { key: expiring },
+        Query::GetMany {
+            keys: vec![hot, expiring],
+        },
+        Query::Expiry { key: hot },
+        Query::Scan(Scan::default()),
+        Query::Count,
+    ];
+    let mut ask = |query: &Bytes| {
+        let unapplied = Unapplied::new(&pending);
+        cold.retry(|machine| machine.try_query_ahead(GROUP, query, Stamp(1000), unapplied))
+            .0
+    };
+    for query in waiting {
+        assert_eq!(ask(&query.encode()), None, "{query:?}");
+    }
+    let answers = overtaking.each_ref().map(|query| ask(query).unwrap());
+    assert_eq!(cold.machine.groups[&GROUP].load.reads(), 5);
+    cold.machine.apply(GROUP, &pending, &mut Vec::new());
+    assert!(cold.machine.groups[&GROUP].pending.is_none());
+    for (query, answer) in overtaking.iter().zip(answers) {
+        assert_eq!(
+            cold.machine.query(GROUP, query, Stamp(1000)),
+            Queried::Answer(answer)
+        );
+    }
+}
+
+#[test]
+fn no_read_overtakes_an_entry_of_the_range() {
+    let split = crate::split::Split {
+        generation: 1,
+        parts: Vec::new(),
+    };
+    let sum = audit::Step::Sum {
+        audit: 0,
+        from: Slice(b""),
+        bytes: audit::PIECE_BYTES,
+    };
+    let get = Query::Get { key: Slice(b"none") }.encode();
+    let mut cold = Cold::new();
+    for entry in entries(KEYS as u64 + 2, [split.encode(), sum.encode()]) {
+        let unapplied = Unapplied::new(std::slice::from_ref(&entry));
+        let answer = cold.machine.try_query_ahead(GROUP, &get, Stamp(1000), unapplied);
+        assert_eq!(answer, Ok(None));
     }
 }

@@ -18,6 +18,7 @@ pub mod limits;
 pub mod look;
 pub mod number;
 pub mod once;
+pub(crate) mod pending;
 pub(crate) mod prefetch;
 pub mod query;
 pub mod record;

@@ -52,7 +52,8 @@ struct Arguments {
     /// Break something on purpose, to see the checkers fire.
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
-    /// Switch on the faults that expose a bug which leaves a range or replica stuck, without the bug.
+    /// Switch on the faults that expose a bug which leaves a range or replica stuck or lets a read overtake a write,
+    /// without the bug.
     #[arg(long, value_name = "BUG", value_parser = Bug::parse)]
     faults_of: Option<Bug>,
 }

@@ -24,6 +24,8 @@ pub enum Bug {
     FileLosesRows,
     /// A read takes a row that is not in memory for absent.
     ColdRowsSeemAbsent,
+    /// A read overtakes a committed write of its own key that waits for a load.
+    ReadOvertakesWriteOfItsKey,
     /// A merge of sorted runs drops tombstones whose keys are still in older runs.
     MergeDropsTombstones,
     /// The conversion of format 2 leaves out some rows.
@@ -142,7 +144,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 65] = [
+    pub const ALL: [Bug; 66] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -151,6 +153,7 @@ impl Bug {
         Bug::FileForgetsVotes,
         Bug::FileLosesRows,
         Bug::ColdRowsSeemAbsent,
+        Bug::ReadOvertakesWriteOfItsKey,
         Bug::MergeDropsTombstones,
         Bug::ConversionSkipsRows,
         Bug::MachineSkipsEntry,
@@ -226,6 +229,7 @@ impl Bug {
             Bug::FileForgetsVotes
             | Bug::FileLosesRows
             | Bug::ColdRowsSeemAbsent
+            | Bug::ReadOvertakesWriteOfItsKey
             | Bug::MergeDropsTombstones
             | Bug::ConversionSkipsRows
             | Bug::ClockIsTrustedAtStart

@@ -85,7 +85,7 @@ impl World {
             Work::Fetch => self.rng.between(50 * US, 2 * MS),
             Work::Load => {
                 let most = self.rng.pick(&[200 * US, 200 * US, 2 * MS, 10 * MS]);
-                self.rng.between(20 * US, most)
+                self.rng.between(20 * US, most) * self.options.disk.load_factor
             }
             Work::Tidy => self.rng.between(100 * US, 20 * MS),
         }

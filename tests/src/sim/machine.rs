@@ -11,7 +11,7 @@ use bytes::Bytes;
 use flotilla::descriptor::RangeDescriptor;
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, Membership, NodeId, Payload, Queried, ReplicaId,
-    SplitChild, Stamp, StateMachine,
+    SplitChild, Stamp, StateMachine, Unapplied,
 };
 use std::collections::BTreeMap;
 use std::fmt;
@@ -219,6 +219,8 @@ pub(super) enum Step {
     Over(GroupId),
     /// The meta group applied an order that did this harm.
     HarmfulOrder(String),
+    /// A read was answered before entries that were committed ahead of it.
+    Overtaken,
     /// The state after the entries before.
     Reached(State),
     /// It begins to exist with this state, or a restart found it.
@@ -271,6 +273,16 @@ impl StateMachine for Machine {
 
     fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
         self.lock().try_query(group, query, stamp)
+    }
+
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, LoadId> {
+        self.lock().try_query_ahead(group, query, stamp, unapplied)
     }
 
     fn loaded(&mut self) -> LoadId {

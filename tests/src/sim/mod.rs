@@ -68,7 +68,8 @@ pub struct Settings {
     pub transcript: bool,
     /// Break something on purpose.
     pub bug: Option<Bug>,
-    /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck.
+    /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck, and
+    /// for `ReadOvertakesWriteOfItsKey`.
     pub faults_of: Option<Bug>,
     /// Leave the faults out.
     pub calm: bool,
@@ -106,6 +107,11 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     if settings.bug == Some(Bug::MergeDropsTombstones) {
         // Seeds with much padding and frequent checkpoints are those in which merges leave old runs alone.
         (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
+    }
+    if settings.bug.or(settings.faults_of) == Some(Bug::ReadOvertakesWriteOfItsKey) {
+        // Reads overtake entries where rows soon leave memory, loads are slow, and a range has several keys.
+        (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
+        (options.load.keys, options.load.reads, options.disk.load_factor) = (4, 600, 10);
     }
     options.provoke_stuck(settings.bug.or(settings.faults_of));
     options.lie_on(settings.disk_kind(options.disk.kind));

@@ -158,6 +158,8 @@ pub(super) struct Disk {
     pub(super) stall_max: Nanos,
     /// How many times slower one node's disk is.
     pub(super) slow_factor: u64,
+    /// How many times longer than usual a load takes.
+    pub(super) load_factor: u64,
     /// In permille of crashes: some writes whose sync did not return survive all the same.
     pub(super) survivors: u64,
     /// In permille of syncs: the disk says it is full until the next one.
@@ -391,6 +393,7 @@ fn draw_disk(rng: &mut Rng, append_bytes: u64) -> Disk {
         stalls: rng.pick(&[0, 0, 2, 20]),
         stall_max: rng.pick(&[30, 200, 800]) * MS,
         slow_factor: rng.pick(&[1, 1, 1, 8]),
+        load_factor: 1,
         survivors: rng.pick(&[0, 500, 1000]),
         full: rng.pick(&[0, 0, 0, 10]),
         failures: rng.pick(&[0, 0, 0, 2]),

@@ -17,7 +17,7 @@ use flotilla::split::{self, Split};
 use flotilla::view::View;
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReplicaId, RestoredGroup,
-    SplitChild, Stamp, StateMachine,
+    SplitChild, Stamp, StateMachine, Unapplied,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -324,6 +324,28 @@ impl StateMachine for Product {
             }
             _ => self.machine.try_query(group, query, stamp),
         }
+    }
+
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, LoadId> {
+        let answer = if self.bug == Some(Bug::ReadOvertakesWriteOfItsKey) {
+            let mut entries: Vec<Entry> = unapplied.after(unapplied.applied()).cloned().collect();
+            for entry in &mut entries {
+                if matches!(&entry.payload, Payload::Command(_, payload) if understand(payload).is_some()) {
+                    entry.payload = Payload::Noop(stamp);
+                }
+            }
+            self.machine
+                .try_query_ahead(group, query, stamp, Unapplied::new(&entries))?
+        } else {
+            self.machine.try_query_ahead(group, query, stamp, unapplied)?
+        };
+        Ok(answer.inspect(|_| self.news.push(Step::Overtaken)))
     }
 
     fn loaded(&mut self) -> LoadId {

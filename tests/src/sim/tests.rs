@@ -159,6 +159,23 @@ fn nothing_stays_stuck_where_groups_move_away_from_an_absent_node() {
     assert!(absences > 0);
 }
 
+#[test]
+fn reads_that_overtake_entries_during_slow_loads_are_linearizable() {
+    let settings = Settings {
+        faults_of: Some(Bug::ReadOvertakesWriteOfItsKey),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    let mut overtaking_reads = 0;
+    for seed in 1..=10 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        overtaking_reads += report.totals.overtaking_reads;
+    }
+    assert!(overtaking_reads > 0);
+}
+
 /// Runs seeds with a broken part until `checker` complains; other checkers may be faster in some runs.
 fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
     let settings = Settings {
@@ -198,6 +215,7 @@ finds! {
     a_vote_that_a_node_file_forgot_is_missed_at_its_start: FileForgetsVotes, "what was durable is found again", 5;
     a_row_that_a_node_file_lost_breaks_linearizability: FileLosesRows, "linearizability", 10;
     a_cold_row_that_seems_absent_breaks_linearizability: ColdRowsSeemAbsent, "linearizability", 10;
+    a_read_that_overtakes_a_write_of_its_key_breaks_linearizability: ReadOvertakesWriteOfItsKey, "linearizability", 10;
     a_tombstone_that_a_merge_drops_breaks_state_machine_safety: MergeDropsTombstones, "state machine safety", 20;
     a_row_that_a_conversion_skips_breaks_state_machine_safety: ConversionSkipsRows, "state machine safety", 20;
     a_skipped_entry_breaks_state_machine_safety: MachineSkipsEntry, "state machine safety", 20;

@@ -326,6 +326,7 @@ impl World {
                 }
                 Step::HarmfulOrder(harm) => self.checkers.fail(super::orders::SERIAL, harm.clone()),
                 Step::Installed(_) => self.totals.installs += 1,
+                Step::Overtaken => self.totals.overtaking_reads += 1,
                 Step::Over(group) => self.members.end(*group, true),
                 Step::Merged(..) | Step::Opened(_) | Step::Reached(_) => {}
             }

@@ -245,3 +245,67 @@ fn entries_far_beyond_the_applied_state_are_not_prefetched() {
     trio.commit_ones(1000);
     assert_eq!(trio.take_prepared(0), [500]);
 }
+
+#[test]
+fn a_read_overtakes_waiting_entries_only_if_the_machine_allows_it() {
+    let mut trio = Trio::led_by_first(1);
+    trio.commit_ones(1);
+    trio.set_cold(0, &[Tally::add(0)]);
+    for _ in 0..2 {
+        trio.propose(0, GROUP, Tally::add(0));
+        trio.settle();
+    }
+    let [ahead, other] = [&b"ahead"[..], b""].map(|query| trio.read(0, GROUP, query));
+    trio.settle();
+    trio.commit_ones(1);
+    let behind = trio.read(0, GROUP, b"ahead");
+    trio.pass(Duration::from_millis(300));
+    assert_eq!(
+        [ahead, other, behind].map(|ticket| trio.outcome(ticket)),
+        [answered(1), None, None]
+    );
+    let asked = &trio.nodes[0].worker.machine.cache.asked_ahead;
+    assert_eq!(*asked, [2, 2, 3], "each read is tried once");
+    trio.set_cold(0, &[]);
+    trio.end_loads(0);
+    assert_eq!(
+        [other, behind].map(|ticket| trio.outcome(ticket)),
+        [answered(2), answered(2)]
+    );
+    assert_eq!(trio.nodes[0].worker.waiting(), 0);
+}
+
+#[test]
+fn a_read_tries_to_overtake_again_when_the_entry_that_held_it_is_applied() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(1), Tally::add(0)]);
+    trio.commit_ones(1);
+    let write = trio.propose(0, GROUP, Tally::add(0));
+    trio.settle();
+    let read = trio.read(0, GROUP, b"ahead");
+    trio.settle();
+    assert_eq!(trio.outcome(read), None);
+    trio.set_cold(0, &[Tally::add(0)]);
+    trio.end_loads(0);
+    assert_eq!(
+        [read, write].map(|ticket| trio.outcome(ticket)),
+        [answered(1), None]
+    );
+}
+
+#[test]
+fn a_cold_read_that_may_overtake_starts_its_load_at_once() {
+    let mut trio = Trio::led_by_first(1);
+    trio.set_cold(0, &[Tally::add(0), "ahead".into()]);
+    let write = trio.propose(0, GROUP, Tally::add(0));
+    trio.settle();
+    let read = trio.read(0, GROUP, b"ahead");
+    trio.settle();
+    assert_eq!((trio.outcome(read), trio.loads_queued(0)), (None, 2));
+    trio.set_cold(0, &[Tally::add(0)]);
+    trio.end_loads(0);
+    assert_eq!(
+        [read, write].map(|ticket| trio.outcome(ticket)),
+        [answered(0), None]
+    );
+}

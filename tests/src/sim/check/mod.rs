@@ -261,7 +261,7 @@ impl Checkers {
             }
             Step::Split(id, ranges) => self.ranges.on_split(*id, ranges),
             Step::Merged(group, id, merging) => self.ranges.on_merge(node, (*group, *id), merging),
-            Step::Over(_) | Step::HarmfulOrder(_) => Ok(()),
+            Step::Over(_) | Step::HarmfulOrder(_) | Step::Overtaken => Ok(()),
             Step::Reached(state) => {
                 self.ranges.on_state(node, state, true)?;
                 self.state_machine.on_state(node, state)
