@@ -120,6 +120,9 @@ impl World {
             *node != stopped && log.is_some_and(|log| log.replica == *id && log.last().index >= status.commit)
         };
         let able: Vec<(&ReplicaId, &NodeId)> = membership.nodes.iter().filter(|it| has_log(*it)).collect();
+        // A leader commits with its followers while its own write is in flight. Only a stop that takes a replica from the
+        // group requires the leader to have the log, too.
+        let is_unaffected = !membership.nodes.values().any(|node| *node == stopped) && leader != stopped;
         (0..1_usize << able.len()).any(|bits| {
             let chosen = able.iter().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
             let (ids, nodes): (BTreeSet<ReplicaId>, Vec<NodeId>) =
@@ -127,9 +130,10 @@ impl World {
             let is_majority =
                 |of: &BTreeSet<ReplicaId>| of.is_empty() || of.intersection(&ids).count() * 2 > of.len();
             let reaches_all = |one: &NodeId| nodes.iter().all(|other| self.completes_call(*one, *other));
+            let may_lead = is_unaffected || nodes.contains(&leader);
             is_majority(&membership.voters)
                 && is_majority(&membership.outgoing)
-                && ((nodes.contains(&leader) && reaches_all(&leader)) || nodes.iter().all(reaches_all))
+                && ((may_lead && reaches_all(&leader)) || nodes.iter().all(reaches_all))
         })
     }
 }
