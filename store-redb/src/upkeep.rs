@@ -13,6 +13,7 @@ use crate::slot::Slot;
 use crate::span::Piece;
 use crate::tables::Broken;
 use bytes::Bytes;
+use multiraft::Space;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
@@ -93,18 +94,16 @@ impl Engine {
             return Ok(true);
         }
         let (version, geometry) = (Arc::clone(&self.runs.view()?.version), self.geometry());
-        let eagerness = match (self.is_space_ample(), is_idle) {
-            (false, _) => Eagerness::Desperate,
-            (true, true) => Eagerness::Idle,
-            (true, false) => Eagerness::Busy,
+        let eagerness = match (self.disk_space(), is_idle) {
+            (Space::Ample, false) => Eagerness::Busy,
+            (Space::Ample, true) => Eagerness::Idle,
+            (Space::Short, _) => Eagerness::Short,
+            (Space::Low | Space::Gone, _) => Eagerness::Desperate,
         };
         if let Some(key) = version.next_split(geometry) {
             self.writer()
                 .publish(|next| next.version.split_at(&self.runs, &key), |_| {})?;
-        } else if let Some(key) = version
-            .next_join(geometry)
-            .filter(|_| eagerness != Eagerness::Desperate)
-        {
+        } else if let Some(key) = version.next_join(geometry, eagerness) {
             let join = |next: &mut Publication| {
                 next.version.join_at(&key);
                 Ok(())
@@ -119,7 +118,7 @@ impl Engine {
         } else if let Some(choice) = version.next_merge(geometry, eagerness) {
             self.merge(version, choice)?;
         } else {
-            return Ok(eagerness == Eagerness::Desperate && self.space.freed() > 0 && self.sweep()?);
+            return Ok(eagerness >= Eagerness::Short && self.space.freed() > 0 && self.sweep()?);
         }
         Ok(true)
     }

@@ -18,13 +18,15 @@ const RUNS_MAX: usize = 14;
 const URGENT_RUNS: usize = 8;
 
 /// The amount of garbage that is worth a merge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Eagerness {
     /// Clients are writing, so a third of a partition must be garbage.
     Busy,
     /// A seventh suffices.
     Idle,
-    /// Disk space is short, so any garbage suffices.
+    /// Disk space is short, so a thousandth suffices. The few rows that an idle node rewrites do not.
+    Short,
+    /// Deletes are about to run out of space, so any garbage suffices.
     Desperate,
 }
 
@@ -116,6 +118,7 @@ impl Version {
                 let has_garbage = match eagerness {
                     Eagerness::Busy => garbage > bytes / 3,
                     Eagerness::Idle => garbage > bytes / 7,
+                    Eagerness::Short => garbage > bytes / 1000,
                     Eagerness::Desperate => garbage > 0,
                 };
                 let parts: usize = partition.runs.iter().map(|run| run.parts.len()).sum();
@@ -137,7 +140,7 @@ impl Version {
     pub(crate) fn next_merge(&self, geometry: Geometry, eagerness: Eagerness) -> Option<Choice> {
         let due = self.due_merges(geometry, eagerness).into_iter().flatten();
         let best = due.max_by_key(|(choice, garbage)| match eagerness {
-            Eagerness::Desperate => (*garbage, 0),
+            Eagerness::Short | Eagerness::Desperate => (*garbage, 0),
             Eagerness::Busy | Eagerness::Idle => (choice.partition.runs.len() as u64, *garbage),
         });
         let best = best.map(|(choice, _)| choice);
@@ -171,8 +174,8 @@ impl Version {
 
     /// Returns the border between two neighbours that are small enough to be joined. A partition that waits for a merge
     /// is not joined, because a merge in steps would then start again.
-    pub(crate) fn next_join(&self, geometry: Geometry) -> Option<Bytes> {
-        let due = self.due_merges(geometry, Eagerness::Idle);
+    pub(crate) fn next_join(&self, geometry: Geometry, eagerness: Eagerness) -> Option<Bytes> {
+        let due = self.due_merges(geometry, eagerness.max(Eagerness::Idle));
         let joinable = (1..self.partitions.len()).find(|&right| {
             let pair = &self.partitions[right - 1..=right];
             let is_converted = self
