@@ -140,7 +140,7 @@ impl Incoming {
 
     /// The worker wants it: the store makes room. An error refuses the stream.
     pub fn welcome(&mut self) -> Result<(), String> {
-        let writer = self.staging.stage()?;
+        let writer = self.staging.stage_for(self.address.group)?;
         self.stage = match std::mem::replace(&mut self.stage, Stage::Head) {
             Stage::Asked(head) => Stage::Body(head, writer),
             Stage::Head | Stage::Body(..) => return Err("nobody was asked".to_owned()),

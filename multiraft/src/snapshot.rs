@@ -50,6 +50,16 @@ pub trait SnapshotReader: Send {
 pub trait SnapshotStaging: Send + Sync {
     /// Begins to stage a snapshot that nobody sees yet. An error: not now, for this reason. Must not block.
     fn stage(&self) -> Result<Box<dyn SnapshotWriter>, String>;
+
+    /// Begins to stage a snapshot that will replace the state of `group`. A store that is short of space can accept it if it is
+    /// smaller than that state. The default calls [`stage`](Self::stage).
+    ///
+    /// # Errors
+    /// Returns the reason why the snapshot cannot be accepted now.
+    fn stage_for(&self, group: GroupId) -> Result<Box<dyn SnapshotWriter>, String> {
+        let _ = group;
+        self.stage()
+    }
 }
 
 /// A snapshot that is being staged. Dropped: forgotten. Used on a thread of the network's, which it may block.

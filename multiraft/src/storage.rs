@@ -257,6 +257,11 @@ pub trait RaftStorage {
     /// False while a group that was split off this one needs its replay (see [`Split`]): until then neither an install
     /// nor a tombstone of this group may be submitted. A checkpoint settles it.
     fn is_settled(&self, group: GroupId) -> bool;
+    /// Returns `true` if [`SnapshotStaging::stage_for`](crate::SnapshotStaging::stage_for) rejects the snapshots that the disk has no
+    /// space for. Replicas that have a state then get snapshots even while space is short, which lets deletes reach them.
+    fn checks_snapshot_space(&self) -> bool {
+        false
+    }
     /// A reader of the group's state as of its row. Cheap: what takes time it does itself, on another thread.
     fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
         let _ = group;

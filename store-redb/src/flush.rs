@@ -38,8 +38,12 @@ impl Engine {
         Ok(extents)
     }
 
-    /// Writes pieces of snapshots, if the node can go on accepting writes afterwards.
-    pub(crate) fn write_staged(&self, pieces: &[StagedRows]) -> Result<Vec<NewExtent>, WriteError> {
+    /// Writes pieces of snapshots, if `keep_free` bytes of the disk stay free.
+    pub(crate) fn write_staged(
+        &self,
+        pieces: &[StagedRows],
+        keep_free: u64,
+    ) -> Result<Vec<NewExtent>, WriteError> {
         // Of equal keys, the last one counts.
         let mut sorted = BTreeMap::new();
         for piece in pieces {
@@ -53,7 +57,7 @@ impl Engine {
         let rows = sorted
             .into_iter()
             .map(|((slot, key), value)| (slot, key, Some(value)));
-        let (extents, bytes) = self.write_rows(rows, self.needed_beside_snapshot(), true)?;
+        let (extents, bytes) = self.write_rows(rows, keep_free, true)?;
         self.counters.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(extents)
     }

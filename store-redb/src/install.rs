@@ -1,18 +1,27 @@
 //! Snapshots on their way in: rows are staged, durably and in bounded pieces, into a slot that nobody maps. An install
 //! in the log then makes the slot a group's. The merge thread writes staged rows, also in the middle of a merge.
+//!
+//! A snapshot must normally leave enough disk space for clients to go on writing. It may use the reserve, however, as long as
+//! it is no larger than the state that it replaces. A follower with a full disk rejects the writes that precede the deletes in
+//! its leader's log, so such a snapshot is the only way for the deletes to reach it.
 
 use crate::commit::WriteError;
 use crate::engine::{Engine, lock};
-use crate::limits::{STAGED_BYTES_MAX, STAGING_PAUSE, STAGINGS_MAX};
+use crate::limits::{GROUP_STAGING_PAUSE, STAGED_BYTES_MAX, STAGING_PAUSE, STAGINGS_MAX};
+use crate::runs::{KeyRange, NewExtent};
 use crate::slot::Slot;
 use crate::span::{Piece, Span};
+use crate::tables::Broken;
 use bytes::Bytes;
-use multiraft::{Space, StagingId};
+use multiraft::{GroupId, Space, StagingId};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
+
+/// A snapshot of this size is never too large to replace a state, because even an empty range has a few rows.
+const REPLACED_BYTES_MIN: u64 = 1024;
 
 /// Keys and values of a snapshot.
 pub type Rows = Vec<(Bytes, Bytes)>;
@@ -26,11 +35,17 @@ pub(crate) struct Stagings {
     waiting_bytes: usize,
     /// When a snapshot last did not fit on the disk.
     overflowed: Option<Instant>,
+    /// The groups whose snapshots recently did not fit, and when.
+    overflowed_groups: BTreeMap<GroupId, Instant>,
 }
 
 #[derive(Debug)]
 struct Stage {
     slot: Slot,
+    /// The group whose state the snapshot replaces, if that is known.
+    replaced: Option<GroupId>,
+    /// The disk space that the durable pieces take.
+    written_bytes: u64,
     /// Pieces that are not durable yet.
     pieces: usize,
     /// A piece did not fit on the disk, so the snapshot never becomes durable.
@@ -56,17 +71,16 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// `None`: too many snapshots are being staged, or disk space is short.
-    pub(crate) fn begin(engine: Arc<Engine>) -> Option<Staging> {
+    /// Returns `None` if too many snapshots are being staged, or if disk space is short and the snapshot replaces no state.
+    pub(crate) fn begin(engine: Arc<Engine>, replaced: Option<GroupId>) -> Option<Staging> {
+        let is_short = engine.disk_space() != Space::Ample;
         // Without a pause, a snapshot that is too large would fill the disk again and again.
-        let is_paused = lock(&engine.stagings)
-            .overflowed
-            .is_some_and(|at| at.elapsed() < STAGING_PAUSE);
-        if engine.disk_space() != Space::Ample || is_paused && engine.has_threads.load(Ordering::Relaxed) {
+        let is_paused = lock(&engine.stagings).is_paused(replaced.filter(|_| is_short));
+        if is_short && replaced.is_none() || is_paused && engine.has_threads.load(Ordering::Relaxed) {
             return None;
         }
         let slot = engine.new_slot();
-        let id = lock(&engine.stagings).begin(slot)?;
+        let id = lock(&engine.stagings).begin(slot, replaced)?;
         Some(Staging {
             engine,
             id,
@@ -164,7 +178,15 @@ impl Stagings {
         self.open.len() >= STAGINGS_MAX
     }
 
-    fn begin(&mut self, slot: Slot) -> Option<StagingId> {
+    /// Returns `true` if any snapshot has just overflowed, or one of `group` has done so recently.
+    fn is_paused(&mut self, group: Option<GroupId>) -> bool {
+        self.overflowed_groups
+            .retain(|_, at| at.elapsed() < GROUP_STAGING_PAUSE);
+        self.overflowed.is_some_and(|at| at.elapsed() < STAGING_PAUSE)
+            || group.is_some_and(|group| self.overflowed_groups.contains_key(&group))
+    }
+
+    fn begin(&mut self, slot: Slot, replaced: Option<GroupId>) -> Option<StagingId> {
         if self.is_full() {
             return None;
         }
@@ -172,6 +194,8 @@ impl Stagings {
         let id = StagingId(self.begun);
         let stage = Stage {
             slot,
+            replaced,
+            written_bytes: 0,
             pieces: 0,
             has_overflowed: false,
             is_handed_over: false,
@@ -234,6 +258,21 @@ impl Stagings {
         stage.slot
     }
 
+    /// Adds `extents` to the sizes of the snapshots that `pieces` belong to. Returns the replaced group and the size of each.
+    fn add_written(&mut self, pieces: &[StagedRows], extents: &[NewExtent]) -> Vec<(Option<GroupId>, u64)> {
+        let has_piece = |id: &StagingId| pieces.iter().any(|piece| piece.staging == *id);
+        let stages = self.open.iter_mut().filter(|(id, _)| has_piece(id));
+        let sizes = stages.map(|(_, stage)| {
+            let prefix = stage.slot.key(&[]);
+            let own = extents
+                .iter()
+                .filter(|new| new.extent.keys.start.starts_with(&prefix));
+            stage.written_bytes += own.map(|new| new.extent.bytes()).sum::<u64>();
+            (stage.replaced, stage.written_bytes)
+        });
+        sizes.collect()
+    }
+
     /// What the next transaction writes.
     fn take_waiting(&mut self) -> Vec<StagedRows> {
         self.waiting_bytes = 0;
@@ -248,6 +287,8 @@ impl Stagings {
             if let Some(stage) = self.open.get_mut(&piece.staging) {
                 stage.pieces -= 1;
                 stage.has_overflowed |= has_overflowed;
+                let group = stage.replaced.filter(|_| has_overflowed);
+                self.overflowed_groups.extend(group.zip(self.overflowed));
             }
         }
     }
@@ -266,7 +307,7 @@ impl Engine {
             return false;
         }
         self.staged.notify_all(); // there is room for more
-        let stored = self.write_staged(&pieces).and_then(|extents| {
+        let stored = self.write_within_space(&pieces).and_then(|extents| {
             Ok(self
                 .writer()
                 .publish(|next| next.version.add(&self.runs, &extents), |_| {})?)
@@ -277,6 +318,40 @@ impl Engine {
             self.staged.notify_all();
         }
         true
+    }
+
+    /// Writes pieces of snapshots, unless they take disk space that they must leave free.
+    fn write_within_space(&self, pieces: &[StagedRows]) -> Result<Vec<NewExtent>, WriteError> {
+        let sizes = lock(&self.stagings).add_written(pieces, &[]);
+        let may_use_reserve = self.are_replacements(&sizes)?;
+        let keep_free = match may_use_reserve {
+            true => self.flush_need() + self.commit_reserve(),
+            false => self.needed_beside_snapshot(),
+        };
+        let extents = self.write_staged(pieces, keep_free)?;
+        let sizes = lock(&self.stagings).add_written(pieces, &extents);
+        let has_used_reserve = may_use_reserve && self.read_free_space() < self.needed_beside_snapshot();
+        match has_used_reserve && !self.are_replacements(&sizes)? {
+            true => Err(WriteError::NoSpace),
+            false => Ok(extents),
+        }
+    }
+
+    /// Returns `true` if each snapshot, given by its group and its size, is no larger than the stored state of that group.
+    fn are_replacements(&self, snapshots: &[(Option<GroupId>, u64)]) -> Result<bool, Broken> {
+        let version = Arc::clone(&self.runs.view()?.version);
+        for (group, size) in snapshots {
+            let places =
+                group.and_then(|group| Some(Arc::clone(&lock(&self.index).groups.get(&group)?.places)));
+            let mut stored = 0;
+            for piece in places.iter().flat_map(|places| places.pieces()) {
+                stored += version.bytes_in(&self.runs, &KeyRange::of(piece))?;
+            }
+            if stored == 0 || *size > stored.max(REPLACED_BYTES_MIN) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// What was staged goes; a transaction that is being written may still bring rows of it, deletion comes later.

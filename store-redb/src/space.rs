@@ -405,6 +405,10 @@ impl Engine {
 
     /// Starts a checkpoint before its time, so that deletes free space. Called once a second while no checkpoint runs.
     pub(crate) fn hurry_checkpoint(&self) {
+        // The rows of a replaced or removed replica are deleted only after a checkpoint.
+        if self.available() < self.needed_beside_snapshot() && !lock(&self.index).lifecycle.dying.is_empty() {
+            return self.want_cut();
+        }
         let (size, mut hurry) = (self.active_size(), lock(&self.space.hurry));
         hurry.deletes_since = (size.tombstones > 0).then(|| hurry.deletes_since.unwrap_or_else(Instant::now));
         let is_due = if self.is_space_ample() {

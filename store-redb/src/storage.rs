@@ -65,6 +65,10 @@ impl RaftStorage for WorkerStorage {
         Box::new(Reader::new(Arc::clone(&self.engine), group))
     }
 
+    fn checks_snapshot_space(&self) -> bool {
+        true
+    }
+
     fn is_settled(&self, group: GroupId) -> bool {
         lock(&self.engine.index).is_settled(group)
     }

@@ -245,7 +245,7 @@ impl Store {
 
     /// Begins to stage a snapshot that arrives. `None`: too many are being staged already, or disk space is short.
     pub fn stage(&self) -> Option<Staging> {
-        Staging::begin(Arc::clone(&self.engine))
+        Staging::begin(Arc::clone(&self.engine), None)
     }
 
     /// The way in for snapshots that arrive as bytes, as [`WorkerStorage`] gives them out. It does not keep the store open.

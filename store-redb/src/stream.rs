@@ -118,8 +118,18 @@ pub(crate) struct Door(pub(crate) Weak<Engine>);
 
 impl SnapshotStaging for Door {
     fn stage(&self) -> Result<Box<dyn SnapshotWriter>, String> {
+        self.begin(None)
+    }
+
+    fn stage_for(&self, group: GroupId) -> Result<Box<dyn SnapshotWriter>, String> {
+        self.begin(Some(group))
+    }
+}
+
+impl Door {
+    fn begin(&self, replaced: Option<GroupId>) -> Result<Box<dyn SnapshotWriter>, String> {
         let engine = self.0.upgrade().ok_or("the store is closed")?;
-        let staging = Staging::begin(Arc::clone(&engine));
+        let staging = Staging::begin(Arc::clone(&engine), replaced);
         let staging = staging.ok_or_else(|| match lock(&engine.stagings).is_full() {
             true => "too many snapshots are being staged",
             false => "there is not enough disk space for a snapshot",

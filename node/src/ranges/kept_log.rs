@@ -1,17 +1,21 @@
-//! Stops keeping log entries for lagging replicas while this node's disk space is short.
+//! Stops keeping log entries for lagging replicas while this node's disk space is short, or theirs.
 //!
 //! Entries that a lagging replica needs normally move from the ring into the state file, up to `storage.kept_log_bytes`
 //! for each range. Without space for them they stay in the ring, and a full ring rejects every write, including the
 //! deletes that would free space. So the node truncates its logs, and the lagging replicas get snapshots later.
+//!
+//! A follower with a full disk rejects entries that grow its state, so it never reaches the deletes behind them. Once the
+//! range has shrunk, the leader truncates the log, and the follower gets a snapshot that is smaller than its own state.
 
+use crate::apply::Loads;
 use crate::cluster::fitness::Fault;
-use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::heartbeats::{Heard, Heartbeats};
 use crate::ranges::replicas::STATUS_TIMEOUT;
 use crate::view::View;
 use multiraft::host::Rafts;
-use multiraft::{GroupId, Index, Space};
-use std::collections::BTreeMap;
-use std::sync::Weak;
+use multiraft::{GroupId, Index, NodeId, Space, Status};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use store_redb::Store;
 use tokio::sync::watch;
@@ -23,20 +27,25 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which applied entries are kept, so that a replica that is only a moment behind needs no snapshot.
 const GRACE: Duration = Duration::from_secs(3);
 /// The time for which entries are kept while a node with a full disk is away, as in a restart. That node rejects
-/// snapshots, so the log is the only way for deletes to reach it.
+/// most snapshots, so the log is the best way for deletes to reach it.
 const FULL_PEER_GRACE: Duration = Duration::from_secs(60);
 /// A node is away if its last heartbeat is this old. It is less than [`GRACE`], so the node's entries are still there.
 const AWAY_AFTER: Duration = Duration::from_secs(2);
 /// The time that such a node gets to catch up after its return.
 const CATCH_UP: Duration = Duration::from_secs(10);
+/// A follower with a full disk counts as stuck if it is behind and has taken no entry for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
+/// After this long, a stuck follower gets a snapshot in any case. The range may have shrunk before this node became its leader.
+const STUCK_MAX: Duration = Duration::from_secs(300);
 /// The number of replicas whose status is requested at a time.
 const AT_ONCE: usize = 64;
 
-/// The task that truncates the logs of all local replicas while disk space is short.
+/// The task that truncates the logs of local replicas while disk space is short.
 pub(crate) struct LogTrimmer {
     pub(crate) view: View,
     pub(crate) rafts: Rafts,
     pub(crate) store: Weak<Store>,
+    pub(crate) loads: Arc<Loads>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
 }
 
@@ -47,8 +56,10 @@ impl LogTrimmer {
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The marks outlast a shortage, because at the limit it comes and goes with each checkpoint.
         let (mut marks, mut awaited_until) = (Marks::default(), Instant::now());
+        let mut stalls = Stalls::default();
         loop {
             interval.tick().await;
+            self.trim_for_full_followers(&mut stalls).await;
             if self.is_full_peer_away() {
                 awaited_until = Instant::now() + CATCH_UP;
             }
@@ -66,15 +77,53 @@ impl LogTrimmer {
 
     fn is_full_peer_away(&self) -> bool {
         let heartbeats = self.heartbeats.borrow();
-        heartbeats.values().any(|heard| {
-            let is_full = heard.condition.faults & Fault::FullDisk as u8 != 0;
-            is_full && (AWAY_AFTER..FULL_PEER_GRACE).contains(&heard.asked.elapsed())
+        let is_away = |heard: &Heard| (AWAY_AFTER..FULL_PEER_GRACE).contains(&heard.asked.elapsed());
+        heartbeats.values().any(|heard| is_full(heard) && is_away(heard))
+    }
+
+    async fn trim_for_full_followers(&self, stalls: &mut Stalls) {
+        let full: BTreeSet<NodeId> = (self.heartbeats.borrow().iter())
+            .filter(|(_, heard)| is_full(heard) && heard.asked.elapsed() < AWAY_AFTER)
+            .map(|(node, _)| *node)
+            .collect();
+        if full.is_empty() {
+            return stalls.0.clear();
+        }
+        let groups = Vec::from_iter(self.view.led_here_with(&full));
+        stalls.0.retain(|group, _| groups.binary_search(group).is_ok());
+        let loads = self.loads.rates();
+        self.truncate(&groups, |group, status| {
+            let is_full = |peer| {
+                status
+                    .membership
+                    .nodes
+                    .get(&peer)
+                    .is_some_and(|node| full.contains(node))
+            };
+            let full = status.peers.iter().filter(|peer| is_full(peer.id));
+            let behind = full
+                .map(|peer| peer.matched)
+                .min()
+                .filter(|matched| *matched < status.applied);
+            let bytes = loads.get(&group)?.bytes?;
+            stalls
+                .needs_snapshot(group, behind, bytes, Instant::now())
+                .then_some(status.applied)
         })
+        .await;
     }
 
     async fn trim(&self, marks: &mut Marks, grace: Duration) {
         let groups: Vec<GroupId> = self.view.led().into_keys().collect();
         marks.0.retain(|group, _| groups.binary_search(group).is_ok());
+        self.truncate(&groups, |group, status| {
+            marks.advance(group, status.applied, Instant::now(), grace)
+        })
+        .await;
+    }
+
+    /// Truncates the log of each group up to the index that `due` returns for it, if any.
+    async fn truncate(&self, groups: &[GroupId], mut due: impl FnMut(GroupId, &Status) -> Option<Index>) {
         let mut has_released = false;
         for some in groups.chunks(AT_ONCE) {
             let mut requests = JoinSet::new();
@@ -85,8 +134,7 @@ impl LogTrimmer {
                 });
             }
             for (raft, status) in requests.join_all().await.into_iter().flatten() {
-                let due = marks.advance(raft.group(), status.applied, Instant::now(), grace);
-                if let Some(index) = due.filter(|index| *index > status.truncated) {
+                if let Some(index) = due(raft.group(), &status).filter(|index| *index > status.truncated) {
                     raft.truncate(index);
                     has_released = true;
                 }
@@ -97,6 +145,10 @@ impl LogTrimmer {
             store.want_checkpoint();
         }
     }
+}
+
+fn is_full(heard: &Heard) -> bool {
+    heard.condition.faults & Fault::FullDisk as u8 != 0
 }
 
 /// Returns how long applied entries are still kept. A ring that is half full is emptied from the next round on.
@@ -124,9 +176,68 @@ impl Marks {
     }
 }
 
+/// The groups in which a follower with a full disk is behind.
+#[derive(Debug, Default)]
+struct Stalls(BTreeMap<GroupId, Stall>);
+
+#[derive(Debug)]
+struct Stall {
+    /// The follower's last entry, and the time at which that was first seen.
+    matched: Index,
+    since: Instant,
+    /// The largest size of the range since then.
+    bytes_max: u64,
+}
+
+impl Stalls {
+    /// Records the last entry of a follower that is `behind`, and the size of the range. Returns `true` if the follower is
+    /// stuck, and the range has shrunk by an eighth or has waited too long for that.
+    fn needs_snapshot(&mut self, group: GroupId, behind: Option<Index>, bytes: u64, now: Instant) -> bool {
+        let earlier = self
+            .0
+            .remove(&group)
+            .filter(|stall| Some(stall.matched) == behind);
+        let Some(matched) = behind else { return false };
+        let (since, bytes_max) =
+            earlier.map_or((now, bytes), |stall| (stall.since, stall.bytes_max.max(bytes)));
+        self.0.insert(
+            group,
+            Stall {
+                matched,
+                since,
+                bytes_max,
+            },
+        );
+        now - since
+            >= if bytes <= bytes_max / 8 * 7 {
+                STUCK_AFTER
+            } else {
+                STUCK_MAX
+            }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_follower_needs_a_snapshot_once_it_is_stuck_and_the_range_has_shrunk() {
+        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let mut needs = |second, behind: Option<u64>, bytes| {
+            let now = start + Duration::from_secs(second);
+            stalls.needs_snapshot(GroupId(2), behind.map(Index), bytes, now)
+        };
+        assert!(!needs(0, Some(7), 800) && !needs(10, Some(7), 1600) && !needs(11, Some(7), 1500));
+        assert!(needs(12, Some(7), 1400));
+        assert!(!needs(13, Some(8), 800), "it has taken an entry");
+        assert!(!needs(14, Some(8), 80) && needs(18, Some(8), 80));
+        assert!(
+            !needs(19, None, 80) && !needs(20, Some(8), 80),
+            "it has caught up in between"
+        );
+        assert!(!needs(319, Some(8), 80) && needs(320, Some(8), 80));
+    }
 
     #[test]
     fn entries_are_released_soon_unless_a_full_peer_needs_them_and_the_ring_has_room() {

@@ -588,6 +588,7 @@ impl Core {
             view: self.view.clone(),
             rafts: self.host.rafts(),
             store: Arc::downgrade(&self.store),
+            loads: self.loads.clone(),
             heartbeats: self.told.heartbeats.subscribe(),
         };
         runtime.spawn(async move {

@@ -61,6 +61,10 @@ impl RaftStorage for TracedStorage {
         self.log.snapshot(group)
     }
 
+    fn checks_snapshot_space(&self) -> bool {
+        self.log.checks_snapshot_space()
+    }
+
     fn is_settled(&self, group: GroupId) -> bool {
         self.log.is_settled(group)
     }

@@ -137,6 +137,14 @@ impl Version {
         left.garbage += right.garbage;
     }
 
+    /// Returns about how many bytes the rows in `range` take in the runs.
+    pub(crate) fn bytes_in(&self, runs: &Runs, range: &KeyRange) -> Result<u64, Broken> {
+        let partitions = self.partitions[self.partitions_in(range)].iter();
+        let narrowed =
+            partitions.map(|whole| whole.narrowed(runs, std::slice::from_ref(range), whole.keys.clone()));
+        narrowed.map(|partition| Ok(partition?.bytes())).sum()
+    }
+
     /// Removes all rows in `range` from the runs.
     pub(crate) fn remove(&mut self, runs: &Runs, range: &KeyRange) -> Result<(), Broken> {
         let positions = self.partitions_in(range);

@@ -96,7 +96,7 @@ impl Drop for Object {
 pub(crate) struct Extent {
     pub(crate) object: Object,
     /// Starts at the first key, and ends just after the last one.
-    pub(super) keys: KeyRange,
+    pub(crate) keys: KeyRange,
     pub(super) rows: u64,
     pub(super) summary_at: usize,
     /// The large values that the rows name, in the order of their IDs.

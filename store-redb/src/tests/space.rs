@@ -4,9 +4,9 @@
 use super::lone::{GROUP, Lone};
 use super::world::{IDENTITY, Random, options, run};
 use crate::testing::command;
-use crate::{Closed, Disk, DiskSpace, ExitReason, OpenError, Options, SimDisk, Store};
+use crate::{Closed, Disk, DiskSpace, ExitReason, OpenError, Options, SimDisk, Staging, Store};
 use bytes::Bytes;
-use multiraft::{RaftStorage, Space};
+use multiraft::{GroupId, RaftStorage, Space};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
@@ -227,6 +227,33 @@ fn a_checkpoint_of_deletes_fits_as_long_as_they_are_taken() {
     assert!(!takes_deletes(&lone) && space_of(&lone) == Space::Low);
     lone.checkpoint();
     assert_eq!(disk.refused(), 0);
+}
+
+#[test]
+fn merges_in_steps_leave_no_small_partitions_behind_on_a_short_disk() {
+    let (disk, mut lone, keys) = short();
+    let before = lone.store.run_stats();
+    disk.resize(64 * MIB);
+    lone.store.look_at_space();
+    for key in keys.iter().step_by(20) {
+        lone.write(*key, 0);
+        lone.try_checkpoint();
+    }
+    lone.checkpoint();
+    loop {
+        // Another program takes whatever the merges free.
+        disk.resize(disk.used() + lone.store.engine().needed() - 1);
+        lone.store.look_at_space();
+        if !lone.store.tidy_once() {
+            break;
+        }
+    }
+    let after = lone.store.run_stats();
+    assert!(after.merges > before.merges + 10, "INVALID: {after:?}");
+    assert!(
+        after.partitions <= before.partitions * 3 / 2,
+        "{before:?} {after:?}"
+    );
 }
 
 #[test]
@@ -493,6 +520,45 @@ fn a_snapshot_that_does_not_fit_is_rejected_and_its_space_returned() {
     drop(staging);
     work(&mut lone);
     assert!(disk.used() < before + MIB / 8, "{:?}", lone.store.stats());
+}
+
+#[test]
+fn a_short_disk_takes_a_snapshot_that_is_smaller_than_the_state_it_replaces() {
+    let (disk, mut lone, _) = short();
+    let mut random = Random(2);
+    let mut stage = |lone: &Lone, group, rows: u64| {
+        let mut staging = Staging::begin(Arc::clone(lone.store.engine()), Some(group)).unwrap();
+        let rows = (0..rows).map(|key| (key.to_be_bytes().to_vec().into(), noise(&mut random, 1000)));
+        staging.offer(rows.collect()).unwrap();
+        staging.wait_until_durable()
+    };
+    assert!(stage(&lone, GROUP, 40), "it fits into the reserve");
+    let empty = GroupId(77);
+    lone.submit(Some(empty), None, Vec::new());
+    lone.commit_all("the birth");
+    assert!(!stage(&lone, empty, 3), "it replaces nothing");
+    assert!(!stage(&lone, GROUP, 1500), "it does not fit");
+    work(&mut lone);
+    assert_eq!(disk.refused(), 0);
+    assert!(takes_deletes(&lone));
+}
+
+#[test]
+fn a_snapshot_that_is_larger_than_the_state_it_replaces_may_not_use_the_reserve() {
+    let disk = Small::new(4 * MIB);
+    let (mut lone, mut random) = (Lone::open(disk.clone()).unwrap(), Random(2));
+    lone.write(0, 1);
+    lone.state.put(GROUP, b"key", noise(&mut random, 10_000));
+    lone.checkpoint();
+    disk.resize(disk.used() + lone.store.engine().needed() - 1);
+    lone.store.look_at_space();
+    for (bytes, fits) in [(9_000, true), (12_000, false)] {
+        let mut staging = Staging::begin(Arc::clone(lone.store.engine()), Some(GROUP)).unwrap();
+        staging
+            .offer(vec![("key".into(), noise(&mut random, bytes))])
+            .unwrap();
+        assert_eq!(staging.wait_until_durable(), fits);
+    }
 }
 
 #[test]
