@@ -5,8 +5,9 @@
 use super::counts::{Count, Info};
 use super::cursors::ScanStep;
 use super::draw::Draw;
+use super::flush::Flush;
 use super::limits::{EXEC_BYTES_MAX, GATHERED_BYTES_MAX, WALK_BYTES_SOFT};
-use super::part::{Next, Part, flush_part, keys_part, read_part};
+use super::part::{Next, Part, keys_part, read_part};
 use super::reading::{Reading, TOO_LONG};
 use super::reply::{Refused, Reply};
 use super::shape::{Shape, failure_text, refusal_text, too_long, unreadable_text, write_answer};
@@ -18,7 +19,7 @@ use crate::service::{Kind, RangeRoute, Service, Target};
 use bytes::Bytes;
 use multiraft::Outcome;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// What becomes of the parts' answers.
 pub(super) enum Join {
@@ -37,8 +38,8 @@ pub(super) enum Join {
         /// Found so far.
         keys: Vec<Bytes>,
     },
-    /// Empty these ranges. Where the outcome of a step is not known, it is repeated for so long.
-    Flush(Vec<RangeRoute>, Duration),
+    /// FLUSHALL.
+    Flush(Flush),
     /// One page of a scan.
     Scan(Box<ScanStep>),
     /// INFO.
@@ -116,7 +117,7 @@ impl Gather {
     /// Bytes of answers that it keeps for the reply.
     pub(super) fn kept(&self) -> usize {
         match (&self.error, &self.join) {
-            (Some(_), _) => 0,
+            (Some(_), _) | (None, Join::Flush(_)) => 0,
             (None, Join::Reading(reading)) => reading.kept(),
             (None, Join::Scan(step)) => step.kept(),
             (None, _) => self.bytes,
@@ -131,7 +132,9 @@ impl Gather {
         };
         self.heard = Instant::now();
         self.bytes += bytes.len();
-        if self.bytes > GATHERED_BYTES_MAX && !matches!(self.join, Join::Reading(_) | Join::Scan(_)) {
+        if self.bytes > GATHERED_BYTES_MAX
+            && !matches!(self.join, Join::Reading(_) | Join::Scan(_) | Join::Flush(_))
+        {
             return self.fail(Problem::Other(TOO_LONG));
         }
         match Answer::decode(bytes) {
@@ -152,7 +155,7 @@ impl Gather {
             };
             return instead.map_or_else(|| self.fail(Problem::Failed(failure)), Next::More);
         }
-        self.is_begun = true;
+        self.is_begun |= !matches!((&self.join, &answer), (Join::Flush(_), Answer::Page(_)));
         match (&mut self.join, answer) {
             _ if self.error.is_some() => Next::Done,
             (Join::Reading(reading), Answer::Values(values)) => match reading.take(part, values) {
@@ -166,13 +169,13 @@ impl Gather {
     /// Handles a part without an answer. A flush is repeated, because the fence keeps the first attempt from following the second.
     fn miss(&mut self, part: usize, outcome: Outcome) -> Next {
         self.is_begun |= outcome == Outcome::Unknown;
-        match &self.join {
-            Join::Flush(ranges, patience)
+        match &mut self.join {
+            Join::Flush(flush)
                 if outcome == Outcome::Unknown
                     && self.error.is_none()
-                    && self.heard.elapsed() < *patience =>
+                    && self.heard.elapsed() < flush.retry_time =>
             {
-                Next::More(flush_part(&ranges[part]))
+                Next::More(flush.repeat(part))
             }
             _ => self.fail(Problem::Refused(outcome)),
         }
@@ -223,10 +226,7 @@ impl Join {
                     return Next::More(keys_part(&ranges[part], &next, pattern));
                 }
             }
-            (Join::Flush(ranges, _), Answer::Integer(left)) if left > 0 => {
-                return Next::More(flush_part(&ranges[part]));
-            }
-            (Join::Flush(..), Answer::Integer(_)) => {}
+            (Join::Flush(flush), answer) => return flush.take(part, answer),
             (Join::Walk(walk), Answer::Page(page)) => return walk.take(page, service),
             (Join::Scan(step), Answer::Page(page)) => return step.take(page, service),
             (Join::Draw(draw), Answer::Page(page)) => return draw.take(page, service),

@@ -29,7 +29,11 @@ impl Claim {
     pub(super) fn of(part: &Part) -> Claim {
         Claim {
             group: part.group,
-            kind: part.kind,
+            kind: if part.keys == Keys::Flushed {
+                Kind::Write
+            } else {
+                part.kind
+            },
             keys: part.keys,
             bytes: part.payload.len(),
             answer_bytes: part.answer_bytes,
@@ -97,7 +101,7 @@ impl GroupOrder {
             (Kind::Write, Keys::One(key)) => {
                 self.reads.is_empty() && !self.several && !self.writes.contains(&key)
             }
-            (Kind::Write, Keys::Several) => self.is_idle(),
+            (Kind::Write, Keys::Several | Keys::Flushed) => self.is_idle(),
         }
     }
 
@@ -116,7 +120,7 @@ impl GroupOrder {
                 is_early: false,
             }),
             (Kind::Write, Keys::One(key)) => self.writes.push(key),
-            (Kind::Write, Keys::Several) => self.several = true,
+            (Kind::Write, Keys::Several | Keys::Flushed) => self.several = true,
         }
     }
 
@@ -131,7 +135,7 @@ impl GroupOrder {
                 let at = self.writes.iter().position(|other| *other == key);
                 self.writes.swap_remove(at.expect("it has entered"));
             }
-            (Kind::Write, Keys::Several) => self.several = false,
+            (Kind::Write, Keys::Several | Keys::Flushed) => self.several = false,
         }
     }
 

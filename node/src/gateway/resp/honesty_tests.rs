@@ -3,6 +3,7 @@
 use super::RespOptions;
 use super::tests::Rig;
 use crate::meta::command::FENCING_RULES;
+use crate::service::Kind;
 use multiraft::{Outcome, Refusal};
 use std::time::Duration;
 
@@ -54,21 +55,36 @@ fn flushing(request_timeout: Duration) -> Rig {
     })
 }
 
+/// Sends FLUSHALL to two ranges with a key each. Their deletes end with these `outcomes`, and all other requests succeed.
+fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
+    rig.send("SET a 1\r\nSET z 1\r\n");
+    let mut reply = rig.finish();
+    assert_eq!(replied(rig, "FLUSHALL\r\n", [None, None]), "", "after {reply}");
+    reply = replied(rig, "", outcomes);
+    reply + &rig.finish()
+}
+
+impl Rig {
+    /// Answers all requests, also those that follow from the answers. Returns the replies.
+    fn finish(&mut self) -> String {
+        let mut replies = String::new();
+        while !self.service.held().is_empty() {
+            replies += &self.release(0);
+        }
+        replies
+    }
+}
+
 #[test]
 fn a_flush_whose_answer_is_lost_goes_on() {
     let mut rig = flushing(Duration::from_secs(60));
-    rig.send("SET a 1\r\nSET z 1\r\n");
-    assert_eq!(
-        replied(&mut rig, "FLUSHALL\r\n", [Some(Outcome::Unknown), None]),
-        ""
-    );
-    assert_eq!(rig.service.held().len(), 1, "the first range is asked again");
-    assert_eq!(rig.release(0), "+OK\r\n");
+    assert_eq!(flushed(&mut rig, [Some(Outcome::Unknown), None]), "+OK\r\n");
     assert_eq!(replied(&mut rig, "EXISTS a z\r\n", [None, None]), ":0\r\n");
-    let reply = replied(&mut rig, "FLUSHALL\r\n", [None, Some(NO_LEADER)]);
+    let reply = flushed(&mut rig, [None, Some(NO_LEADER)]);
     assert!(reply.starts_with("-UNKNOWN "), "{reply}");
-    let mut rig = flushing(Duration::ZERO);
-    let reply = replied(&mut rig, "FLUSHALL\r\n", [Some(Outcome::Unknown), None]);
+    let reply = flushed(&mut rig, [Some(NO_LEADER), Some(NO_LEADER)]);
+    assert!(reply.starts_with("-CLUSTERDOWN "), "{reply}");
+    let reply = flushed(&mut flushing(Duration::ZERO), [Some(Outcome::Unknown), None]);
     assert!(reply.starts_with("-UNKNOWN "), "{reply}");
 }
 
@@ -76,9 +92,32 @@ fn a_flush_whose_answer_is_lost_goes_on() {
 fn a_flush_whose_answer_is_lost_is_not_repeated_without_a_fence() {
     let mut rig = flushing(Duration::from_secs(60));
     rig.service.set_rules(FENCING_RULES - 1);
-    let reply = replied(&mut rig, "FLUSHALL\r\n", [Some(Outcome::Unknown), None]);
+    let reply = flushed(&mut rig, [Some(Outcome::Unknown), None]);
     assert!(reply.starts_with("-UNKNOWN "), "{reply}");
-    assert!(rig.service.held().is_empty());
+}
+
+#[test]
+fn a_flush_names_the_keys_that_it_deletes_and_nothing_overtakes_it() {
+    let mut rig = flushing(Duration::from_secs(60));
+    for number in 0..300 {
+        assert_eq!(rig.send(&format!("SET a{number:01000} 1\r\n")), "+OK\r\n");
+    }
+    rig.service.hold();
+    let mut replies = rig.send(&format!(
+        "FLUSHALL\r\nGET a{:01000}\r\nSET b 1\r\nDBSIZE\r\n",
+        299
+    ));
+    let mut writes = 0;
+    while let Some((_, kind)) = rig.service.held().first() {
+        writes += usize::from(*kind == Kind::Write);
+        replies += &rig.release(0);
+    }
+    assert_eq!(replies, "+OK\r\n$-1\r\n+OK\r\n:1\r\n");
+    assert_eq!(
+        writes,
+        10 + 2 + 1,
+        "deletes of 33 keys, the last step in each range, and SET"
+    );
 }
 
 /// A transaction that takes 40 values of 1 MiB.

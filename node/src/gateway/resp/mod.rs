@@ -21,6 +21,7 @@ mod connection_commands;
 mod counts;
 mod cursors;
 mod draw;
+mod flush;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod gather;

@@ -1,7 +1,7 @@
 //! What a command asks of one range at a time, and the questions that concern a range as a whole.
 
 use crate::kv::limits::{SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, VALUE_BYTES_MAX};
-use crate::kv::{Command, Query, Scan, Slice};
+use crate::kv::{Query, Scan, Slice};
 use crate::service::{Kind, RangeRoute, Service, Target};
 use bytes::Bytes;
 use multiraft::GroupId;
@@ -31,6 +31,8 @@ pub(super) enum Keys {
     One(u64),
     /// Several, or all of the group.
     Several,
+    /// All of the group, for a step of FLUSHALL. The request is ordered as a write even if it only reads.
+    Flushed,
 }
 
 impl Keys {
@@ -48,22 +50,6 @@ pub(super) enum Next {
     Done,
     /// Its next step.
     More(Part),
-}
-
-/// Empties a range, a bounded number of keys at a time.
-pub(super) fn flush_part(range: &RangeRoute) -> Part {
-    let command = Command::FlushSpan {
-        start: Slice(&range.start),
-        end: range.end.as_deref().map(Slice),
-    };
-    Part {
-        group: range.group,
-        target: Target::Key(range.start.clone()),
-        kind: Kind::Write,
-        payload: command.encode(),
-        answer_bytes: 0,
-        keys: Keys::Several,
-    }
 }
 
 /// Counts a range's keys.

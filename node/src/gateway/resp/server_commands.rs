@@ -2,9 +2,10 @@
 
 use super::call::{Call, Outcome, SYNTAX, Work};
 use super::counts::{Count, Info};
+use super::flush::Flush;
 use super::gather::{Gather, Join};
 use super::node::COMPATIBLE_VERSION;
-use super::part::{count_part, flush_part};
+use super::part::count_part;
 use super::reply::Refused;
 use crate::kv::glob;
 use crate::meta::command::FENCING_RULES;
@@ -33,17 +34,13 @@ pub(super) fn flush(call: &mut Call<'_>) -> Outcome {
             format!("NOPERM {name} is switched off on this node: set resp.allow_flush to allow it").into(),
         );
     }
-    let ranges = call.node.service.ranges();
-    let parts = ranges.iter().map(flush_part).collect();
     // Without a fence, the first attempt could arrive after the reply and delete later writes.
-    let patience = match call.node.service.allows(FENCING_RULES) {
+    let retry_time = match call.node.service.allows(FENCING_RULES) {
         true => call.node.options.request_timeout,
         false => Duration::ZERO,
     };
-    Ok(Some(Work::Many(
-        parts,
-        Gather::new(Join::Flush(ranges, patience)),
-    )))
+    let (flush, parts) = Flush::new(call.node.service.ranges(), retry_time);
+    Ok(Some(Work::Many(parts, Gather::new(Join::Flush(flush)))))
 }
 
 pub(super) fn info(call: &mut Call<'_>) -> Outcome {
