@@ -196,6 +196,12 @@ pub trait StateMachine {
     fn growth(&self, command: &[u8]) -> u64 {
         command.len() as u64
     }
+    /// Returns `true` if a command whose [`growth`](Self::growth) is 0 may still add a little to the state, as setting a deadline
+    /// does. It is accepted while disk space is short, but refused before it can take the space that deletes need.
+    fn may_grow_slightly(&self, command: &[u8]) -> bool {
+        let _ = command;
+        false
+    }
     /// Bytes that applying this command may take in memory besides those of the command itself: what it writes anew without naming it.
     fn rewrites(&self, group: GroupId, command: &[u8]) -> u64 {
         let _ = (group, command);

@@ -20,8 +20,8 @@ use crate::types::{Entry, Instant, Membership, NodeId, Payload, Refusal, Replica
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Rewrites for a majority that is short of space may take one part in this many of the room in the log.
-const SHORT_REWRITE_SHARE: u64 = 128;
+/// Slight growth for a majority that is short of space may take one part in this many of the room in the log.
+const RATION_SHARE: u64 = 128;
 
 /// What a store still takes from one worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,8 +92,8 @@ pub(crate) struct Allowance {
     room: Room,
     /// Nodes that said they are short of space, and until when that counts.
     short: BTreeMap<NodeId, Instant>,
-    /// The log bytes of the rewrites that were admitted for a majority that is short of space.
-    rewritten_while_short: u64,
+    /// The log bytes of slight growth that were sent to a majority that is short of space, since a node last recovered.
+    rationed_bytes: u64,
     pub(crate) refusals: Refusals,
 }
 
@@ -102,7 +102,7 @@ impl Default for Allowance {
         Allowance {
             room: Room::UNBOUNDED,
             short: BTreeMap::new(),
-            rewritten_while_short: 0,
+            rationed_bytes: 0,
             refusals: Refusals::default(),
         }
     }
@@ -112,9 +112,10 @@ impl Allowance {
     /// A turn begins.
     pub(crate) fn begin(&mut self, now: Instant, room: Room) {
         self.room = room;
+        let before = self.short.len();
         self.short.retain(|_, until| *until > now);
-        if self.short.is_empty() {
-            self.rewritten_while_short = 0;
+        if self.short.len() < before {
+            self.rationed_bytes = 0;
         }
     }
 
@@ -155,18 +156,22 @@ impl Allowance {
         Ok(())
     }
 
-    /// Checks a proposal of `bytes` that writes stored rows anew, as setting a deadline does. Such proposals may add a little
-    /// to the state, so they must stop before they take the space that deletes need. Peers do not report how short of space
-    /// they are, so only a fixed amount is sent to a majority that is short.
-    pub(crate) fn admit_rewrite(&mut self, membership: &Membership, bytes: usize) -> Result<(), Refusal> {
+    /// Admits a proposal of `bytes` that may add a little to the state, as setting a deadline does. Such proposals must stop
+    /// before they take the space that deletes need. Peers do not report how short of space they are, so only a fixed amount
+    /// is sent to a majority that is short.
+    pub(crate) fn admit_slight_growth(
+        &mut self,
+        membership: &Membership,
+        bytes: usize,
+    ) -> Result<(), Refusal> {
         let is_rationed = self.too_many_are_short(membership);
-        let is_used_up =
-            is_rationed && self.rewritten_while_short > self.room.log_bytes / SHORT_REWRITE_SHARE;
+        let is_used_up = is_rationed && self.rationed_bytes > self.room.log_bytes / RATION_SHARE;
         if self.room.space >= Space::Low || is_used_up {
             self.refusals.space += 1;
             return Err(Refusal::NoSpace);
         }
-        self.rewritten_while_short += if is_rationed { cost(bytes, 0).0 } else { 0 };
+        self.admit_proposal(membership, bytes, 0)?;
+        self.rationed_bytes += if is_rationed { cost(bytes, 0).0 } else { 0 };
         Ok(())
     }
 
@@ -314,25 +319,26 @@ mod tests {
     }
 
     #[test]
-    fn rewrites_stop_before_they_take_the_space_for_deletes() {
+    fn slight_growth_stops_before_it_takes_the_space_for_deletes() {
         let room = |space| Room {
             space,
-            log_bytes: 10 * SHORT_REWRITE_SHARE * (100 + ENTRY_ROOM_OVERHEAD),
+            log_bytes: 10 * RATION_SHARE * (100 + ENTRY_ROOM_OVERHEAD),
             ..Room::UNBOUNDED
         };
         let admitted = |allowance: &mut Allowance| {
-            let admit = |_: &i32| allowance.admit_rewrite(&three(), 100).is_ok();
-            (0..1000).take_while(admit).count()
+            let admit = |_: &i32| allowance.admit_slight_growth(&three(), 100).is_ok();
+            (0..100).take_while(admit).count()
         };
-        assert_eq!(admitted(&mut with(room(Space::Short))), 1000);
+        assert_eq!(admitted(&mut with(room(Space::Short))), 100);
         assert_eq!(admitted(&mut with(room(Space::Low))), 0);
         let (mut leader, patience) = (with(room(Space::Ample)), Duration::from_secs(1));
         for round in [Instant(0), Instant(0) + patience] {
             leader.begin(round, room(Space::Ample));
             leader.on_short(NodeId(2), round, patience);
-            assert_eq!(admitted(&mut leader), 1000);
+            assert_eq!(admitted(&mut leader), 100);
+            leader.begin(round, room(Space::Ample));
             leader.on_short(NodeId(3), round, patience);
-            assert_eq!(admitted(&mut leader), 11);
+            assert_eq!(admitted(&mut leader), 10);
             assert_eq!(leader.admit_proposal(&three(), 100, 0), Ok(()));
         }
     }

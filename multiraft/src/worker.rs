@@ -556,8 +556,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.machine.growth(&payload),
             self.machine.rewrites(group, &payload),
         );
+        let grows_slightly = growth == 0 && self.machine.may_grow_slightly(&payload);
         let full = self.allowance.refusals.log;
-        match self.admit(group, Some((payload.len(), growth, rewritten))) {
+        match self.admit(group, Some((payload.len(), growth, grows_slightly))) {
             Ok(found) => {
                 found.waiters.push_proposal(payload, ticket);
                 self.allowance.rewrite(rewritten);
@@ -570,7 +571,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// The group a request is for, unless it must be refused.
-    fn admit(&mut self, group: GroupId, write: Option<(usize, u64, u64)>) -> Result<&mut Group, Refusal> {
+    fn admit(&mut self, group: GroupId, write: Option<(usize, u64, bool)>) -> Result<&mut Group, Refusal> {
         if self.stopped {
             return Err(Refusal::Stopping);
         }
@@ -590,14 +591,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.allowance.refusals.waiting += 1;
             return Err(Refusal::Overloaded);
         }
-        if let Some((bytes, growth, rewritten)) = write {
+        if let Some((bytes, growth, grows_slightly)) = write {
             let membership = found.replica().membership();
-            let admitted = self.allowance.admit_proposal(membership, bytes, growth);
+            let admitted = match grows_slightly {
+                true => self.allowance.admit_slight_growth(membership, bytes),
+                false => self.allowance.admit_proposal(membership, bytes, growth),
+            };
             self.counters.overloaded += u64::from(admitted == Err(Refusal::Overloaded));
             admitted?;
-            if rewritten > 0 {
-                self.allowance.admit_rewrite(membership, bytes)?;
-            }
             self.waiting_bytes += bytes;
         }
         self.waiting += 1;

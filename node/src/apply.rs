@@ -369,6 +369,10 @@ impl StateMachine for Machine {
         }
     }
 
+    fn may_grow_slightly(&self, command: &[u8]) -> bool {
+        kv::growth::rewrites(command) > 0
+    }
+
     fn rewrites(&self, group: GroupId, command: &[u8]) -> u64 {
         let row_bytes = self.groups.get(&group).map_or(0, |local| local.row_bytes);
         kv::growth::rewrites(command) * row_bytes

@@ -4,8 +4,8 @@
 use super::command::{Command, CommandKind, Operation, Slice};
 use super::transaction::Step;
 
-/// A deadline does not count as growth, because setting one is a way to free space. It counts in [`rewrites`] instead, so it
-/// is refused before it can take the space that deletes need.
+/// A deadline does not count as growth, because setting one is a way to free space. It counts in [`rewrites`] instead, and
+/// such commands are refused before they can take the space that deletes need.
 const NONE: u64 = 0;
 
 /// Bytes by which applying `payload` may let the state grow, at most, besides what every row takes; 0 for what only

@@ -109,7 +109,7 @@ pub struct Outlook {
     pub next_expiry: Option<u64>,
     /// Bytes of its user keys and their values; None: they are being counted.
     pub bytes: Option<u64>,
-    /// Bytes of a key with its value, on average. At least 1, so that a command which rewrites a row always counts as one.
+    /// Bytes of a key with its value, on average.
     pub row_bytes: u64,
     /// Commands and queries that the batch ran as steps of transactions.
     pub steps: u64,
@@ -196,7 +196,7 @@ impl Counters {
         Outlook {
             next_expiry: self.next_stamp_due(),
             bytes: self.uncounted.is_none().then_some(self.bytes),
-            row_bytes: (self.bytes / self.keys.max(1)).max(1),
+            row_bytes: self.bytes / self.keys.max(1),
             steps: 0,
         }
     }
