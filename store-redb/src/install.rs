@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
-/// A snapshot of this size is never too large to replace a state, because even an empty range has a few rows.
+/// A snapshot of this size may replace any state that has stored rows, because even an empty range has a few rows.
 const REPLACED_BYTES_MIN: u64 = 1024;
 
 /// Keys and values of a snapshot.
@@ -325,7 +325,7 @@ impl Engine {
         let sizes = lock(&self.stagings).add_written(pieces, &[]);
         let may_use_reserve = self.are_replacements(&sizes)?;
         let keep_free = match may_use_reserve {
-            true => self.flush_need() + self.commit_reserve(),
+            true => self.needed_for_merge(),
             false => self.needed_beside_snapshot(),
         };
         let extents = self.write_staged(pieces, keep_free)?;

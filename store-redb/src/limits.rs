@@ -99,7 +99,7 @@ pub(crate) const DELETES_FLUSH_AFTER: Duration = Duration::from_secs(60);
 /// After a snapshot did not fit on the disk, no other one is accepted for this long.
 pub(crate) const STAGING_PAUSE: Duration = Duration::from_secs(5);
 
-/// While disk space is short, a group whose snapshot did not fit gets no other one for this long. Smaller groups go first.
+/// While disk space is short, a group whose snapshot did not fit gets no other one for this long. Other groups get their turns meanwhile.
 pub(crate) const GROUP_STAGING_PAUSE: Duration = Duration::from_secs(30);
 
 /// Keys up to this many bytes lie in the memtable's own nodes.

@@ -373,9 +373,14 @@ impl Engine {
 
     /// Returns `true` if one step of a merge fits beside the next flush.
     pub(crate) fn may_merge(&self) -> bool {
+        self.available() >= self.needed_for_merge()
+    }
+
+    /// Returns the space for the next flush and one step of a merge.
+    pub(crate) fn needed_for_merge(&self) -> u64 {
         let geometry = self.geometry();
         let step = (geometry.step_bytes() + geometry.batch_bytes()).min(2 * self.space.used());
-        self.available() >= self.flush_need() + self.commit_reserve() + step
+        self.flush_need() + self.commit_reserve() + step
     }
 
     /// Returns how many bytes the next merge may write before it publishes. It leaves half of the spare room to clients.

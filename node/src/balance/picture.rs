@@ -88,7 +88,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its disk is nearly full: it takes no snapshot.
+    /// Returns `true` if its disk is nearly full, so that it takes no new replica.
     pub(super) fn is_full(&self) -> bool {
         self.unfit.contains(&described(Fault::FullDisk as u8))
     }

@@ -37,6 +37,8 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 /// After this long, a stuck follower gets a snapshot in any case. The range may have shrunk before this node became its leader.
 const STUCK_MAX: Duration = Duration::from_secs(300);
+/// A larger range keeps its log, because its snapshot would not fit into the reserve of a follower with the default options.
+const SNAPSHOT_BYTES_MAX: u64 = 48 << 20;
 /// The number of replicas whose status is requested at a time.
 const AT_ONCE: usize = 64;
 
@@ -101,14 +103,14 @@ impl LogTrimmer {
                     .is_some_and(|node| full.contains(node))
             };
             let full = status.peers.iter().filter(|peer| is_full(peer.id));
-            let behind = full
-                .map(|peer| peer.matched)
-                .min()
-                .filter(|matched| *matched < status.applied);
+            let matched = full.map(|peer| peer.matched);
+            // A follower below the start of the log already waits for a snapshot.
+            let behind = matched
+                .filter(|index| (status.truncated..status.applied).contains(index))
+                .min();
             let bytes = loads.get(&group)?.bytes?;
-            stalls
-                .needs_snapshot(group, behind, bytes, Instant::now())
-                .then_some(status.applied)
+            let is_due = stalls.needs_snapshot(group, behind, bytes, Instant::now());
+            behind.filter(|_| is_due).map(Index::next)
         })
         .await;
     }
@@ -191,7 +193,7 @@ struct Stall {
 
 impl Stalls {
     /// Records the last entry of a follower that is `behind`, and the size of the range. Returns `true` if the follower is
-    /// stuck, and the range has shrunk by an eighth or has waited too long for that.
+    /// stuck, and the range is small and has shrunk by an eighth or has waited too long for that.
     fn needs_snapshot(&mut self, group: GroupId, behind: Option<Index>, bytes: u64, now: Instant) -> bool {
         let earlier = self
             .0
@@ -208,12 +210,8 @@ impl Stalls {
                 bytes_max,
             },
         );
-        now - since
-            >= if bytes <= bytes_max / 8 * 7 {
-                STUCK_AFTER
-            } else {
-                STUCK_MAX
-            }
+        let has_shrunk = bytes <= bytes_max / 8 * 7;
+        bytes <= SNAPSHOT_BYTES_MAX && now - since >= if has_shrunk { STUCK_AFTER } else { STUCK_MAX }
     }
 }
 
@@ -237,6 +235,7 @@ mod tests {
             "it has caught up in between"
         );
         assert!(!needs(319, Some(8), 80) && needs(320, Some(8), 80));
+        assert!(!needs(321, Some(8), SNAPSHOT_BYTES_MAX + 1));
     }
 
     #[test]
