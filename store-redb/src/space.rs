@@ -27,6 +27,9 @@ const ROW_OVERHEAD: u64 = 16;
 /// The bytes that the smallest extent takes beside its rows: its summary and its row in the table of objects, twice.
 const EXTENT_OVERHEAD: u64 = 512;
 
+/// The bound of a flush may be this many times what the flush takes, above all for deletes of long keys.
+const FLUSH_BOUND_EXCESS: u64 = 4;
+
 /// A better level is reported only this long after the last report. A worse one is reported at once.
 const RECOVERY_REPORT_PAUSE: Duration = Duration::from_secs(3);
 
@@ -82,7 +85,7 @@ struct Hurry {
 
 /// The space that must be free for each level of [`Space`].
 struct Needs {
-    /// With this much, the next flush fits and so does a step of a merge, though not both at once.
+    /// With this much, the next flush should fit and so does a step of a merge, though not both at once.
     progress: u64,
     low: u64,
     short: u64,
@@ -278,7 +281,7 @@ impl Engine {
             false => reserve,
         };
         Needs {
-            progress: self.commit_reserve() + flush.max(2 * geometry.step_bytes()),
+            progress: self.commit_reserve() + (flush / FLUSH_BOUND_EXCESS).max(2 * geometry.step_bytes()),
             low,
             short,
             ample: short + entry,
@@ -366,7 +369,7 @@ impl Engine {
         if spare < Some(bound) {
             self.abort_snapshots(Duration::ZERO);
         }
-        let may_fit = spare >= Some(bound / 4);
+        let may_fit = spare >= Some(bound / FLUSH_BOUND_EXCESS);
         self.space.is_blocked.fetch_or(!may_fit, Ordering::Relaxed);
         may_fit
     }
