@@ -99,12 +99,10 @@ impl StateFile {
 
     /// Reads a piece as redb would.
     pub(crate) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.disk.read_at(offset, out)
-    }
-
-    /// Reads a piece without the system's read-ahead.
-    pub(crate) fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.disk.read_scattered(offset, out)
+        match READS_SCATTERED.get() {
+            true => self.disk.read_scattered(offset, out),
+            false => self.disk.read_at(offset, out),
+        }
     }
 
     /// See [`Disk::read_cached`].
@@ -184,10 +182,7 @@ impl StorageBackend for Backend {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.check(offset, out.len())?;
-        match READS_SCATTERED.get() {
-            true => self.0.disk.read_scattered(offset, out),
-            false => self.0.disk.read_at(offset, out),
-        }
+        self.0.read_at(offset, out)
     }
 
     /// redb syncs after growth, before its header names the new length.

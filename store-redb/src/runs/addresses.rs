@@ -52,7 +52,7 @@ impl Runs {
             let out = &mut stored[at..][..within.len()];
             let is_read = match access {
                 Access::CacheOnly => self.file.read_cached(offset, out),
-                Access::Blocking | Access::Bulk => self.file.read_scattered(offset, out).is_ok(),
+                Access::Blocking | Access::Bulk => self.file.read_at(offset, out).is_ok(),
             };
             if !is_read {
                 return None;
@@ -74,7 +74,7 @@ impl Runs {
                 .page_bytes
                 .min(bytes - (key - first) as usize * object.page_bytes)
         };
-        let read = |offset: u64, out: &mut [u8]| Ok(self.file.read_scattered(offset, out)?);
+        let read = |offset: u64, out: &mut [u8]| Ok(self.file.read_at(offset, out)?);
         let table = commit.table::<Broken>(PAGES.name(), &read)?;
         let found = commit.locate_values(table, first..first + pages as u64, length_of, &read)?;
         let unknown = || (0..pages).map(|_| AtomicU64::new(UNKNOWN)).collect();
