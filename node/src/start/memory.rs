@@ -29,7 +29,8 @@ impl Need {
     fn of(options: &NodeOptions) -> Need {
         let storage = &options.storage;
         let base = BASE + options.workers as u64 * PER_WORKER;
-        let caches = storage.cache_bytes + storage.cache_bytes.min(REDB_CACHE_MAX);
+        // Threads free each other's blocks, which leaves gaps in the allocator's pages.
+        let caches = storage.cache_bytes / 4 * 5 + storage.cache_bytes.min(REDB_CACHE_MAX);
         Need {
             running: base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS,
             starting: base + storage.ring_bytes / 2,
