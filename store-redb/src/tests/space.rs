@@ -230,30 +230,23 @@ fn a_checkpoint_of_deletes_fits_as_long_as_they_are_taken() {
 }
 
 #[test]
-fn merges_in_steps_leave_no_small_partitions_behind_on_a_short_disk() {
-    let (disk, mut lone, keys) = short();
-    let before = lone.store.run_stats();
-    disk.resize(64 * MIB);
-    lone.store.look_at_space();
-    for key in keys.iter().step_by(20) {
-        lone.write(*key, 0);
-        lone.try_checkpoint();
+fn small_partitions_are_joined_on_a_short_disk() {
+    let (disk, mut lone, _) = short();
+    work(&mut lone);
+    let (engine, before) = (lone.store.engine(), lone.store.run_stats().partitions);
+    // Merges in steps leave such partitions behind.
+    for key in (0..20).map(|last| Bytes::from(vec![0xfe, last])) {
+        let writer = engine.writer();
+        let split = writer.publish(|next| next.version.split_at(&engine.runs, &key), |_| {});
+        split.unwrap();
     }
-    lone.checkpoint();
-    loop {
-        // Another program takes whatever the merges free.
-        disk.resize(disk.used() + lone.store.engine().needed() - 1);
+    for _ in 0..100 {
+        // Another program takes whatever becomes free.
+        disk.resize(disk.used() + engine.needed() - 1);
         lone.store.look_at_space();
-        if !lone.store.tidy_once() {
-            break;
-        }
+        lone.store.tidy_once();
     }
-    let after = lone.store.run_stats();
-    assert!(after.merges > before.merges + 10, "INVALID: {after:?}");
-    assert!(
-        after.partitions <= before.partitions * 3 / 2,
-        "{before:?} {after:?}"
-    );
+    assert!(lone.store.run_stats().partitions <= before + 1);
 }
 
 #[test]

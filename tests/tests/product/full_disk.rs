@@ -428,6 +428,44 @@ fn full_disks_keep_no_log_for_a_node_that_is_down() {
 }
 
 #[test]
+fn deletes_free_a_follower_that_is_stuck_on_a_full_disk() {
+    if !may_mount("deletes_free_a_follower_that_is_stuck_on_a_full_disk") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disk = Disk::mount(dir.path().join("data-3"), "28m");
+    let options = [&SMALL[..], &["--resp-allow-flush=true"]].concat();
+    let cluster = Cluster::start_in(dir, NODES, 1, &options);
+    let (follower, mut written) = (&cluster.nodes[2], 0);
+    let mut connection = connect(cluster.nodes[0].resp_port).expect("a ready node takes connections");
+    // The other two nodes accept more than the whole disk of the follower holds.
+    wait_until("16 MB are written", || {
+        let mut sets = redis::pipe();
+        for key in (written..written + 1000).map(|number| number.to_string()) {
+            sets.set(&key, value_of(&key));
+        }
+        written += if sets.exec(&mut connection).is_ok() {
+            1000
+        } else {
+            0
+        };
+        written * VALUE_BYTES >= 16_000_000
+    });
+    wait_until("the follower is full", || {
+        follower.metric("flotilla_storage_space_shortage") > 0.0
+    });
+    wait_until("FLUSHALL", || {
+        redis::cmd("FLUSHALL").exec(&mut connection).is_ok()
+    });
+    wait_until("the follower has dropped its rows", || {
+        follower.metric("flotilla_storage_stored_bytes") < 1e6
+            && follower.metric("flotilla_storage_space_shortage") == 0.0
+    });
+    drop(cluster);
+    drop(disk);
+}
+
+#[test]
 fn a_move_that_does_not_fit_says_so_and_ends_when_there_is_space() {
     if !may_mount("a_move_that_does_not_fit_says_so_and_ends_when_there_is_space") {
         return;
