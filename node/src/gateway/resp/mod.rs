@@ -5,7 +5,7 @@
 //!
 //! 1. Bytes to arguments, and replies to bytes: `limits`, `help`, `codec`, `reply`, `room`.
 //! 2. What is asked of ranges, and how their answers become one reply: `part`, `bits`, `spec`, `shape`, `counts`, `cursors`, `draw`,
-//!    `reading`, `gather`.
+//!    `flush`, `reading`, `gather`.
 //! 3. A call of a command: `node`, `call`.
 //! 4. The commands: `connection_commands`, `server_commands`, `string_commands`, `bit_commands`, `key_commands`, `tool_commands`,
 //!    `transaction_commands`, `table`.
