@@ -136,6 +136,8 @@ function load(written, read) {
 
 async function clickHottest(page) {
   const [[row], count, box] = [await page.evaluate(hottestRows), await page.getAttribute('#heat', 'height'), await page.locator('#plot').boundingBox()]
+  // Without a row, the click would wait for ever at a position that is not a number.
+  assert.notEqual(row, undefined, 'the heat map has a hottest row')
   await page.click('#plot', { position: { x: box.width - 2, y: ((row + 0.5) * box.height) / count } })
 }
 
