@@ -1,6 +1,6 @@
 //! The native client's calls against real nodes, through its blocking form, which calls the other.
 //!
-//! Where `FLOTILLA_RELEASED_BINARY` names the binary of c145072, as under `tests/run --long`, the cluster begins with that one, and
+//! Where `FLOTILLA_TESTS_RELEASED_BINARY` names the binary of c145072, as under `tests/run --long`, the cluster begins with that one, and
 //! only the node that is asked is upgraded.
 
 use bytes::Bytes;
@@ -46,7 +46,7 @@ fn options(cluster: &Cluster, nodes: usize, exactly_once: bool) -> ClientOptions
 
 #[test]
 fn every_call_works_through_a_node_that_was_upgraded() -> Checked {
-    let released = std::env::var_os("FLOTILLA_RELEASED_BINARY").map(PathBuf::from);
+    let released = std::env::var_os("FLOTILLA_TESTS_RELEASED_BINARY").map(PathBuf::from);
     let mut cluster = cluster(released.as_ref());
     let client = Client::connect(options(&cluster, 1, false))?;
     scans(&client)?;
