@@ -98,7 +98,7 @@ const LEDGER: [Row; 47] = [
         Bug::ShortAppendCuts,
         "B13 S9",
         "replication/a_delayed_short_append_cuts_nothing",
-        Some(("I5", 200)),
+        Some(("I8", 200)),
     ),
     row(
         Bug::AcknowledgesBeyondAppend,
