@@ -30,35 +30,53 @@ impl Addresses {
     }
 }
 
+/// Treats wrong bytes, and a read past the end of the file, as a wrong hint.
+fn unless_corrupt<T>(read: Result<Option<T>, Broken>) -> Result<Option<T>, Broken> {
+    match read {
+        Err(Broken::Corrupt(_)) => Ok(None),
+        other => other,
+    }
+}
+
 impl Runs {
     /// Returns the block at `place` of an object, or `None` if the caller must read it through redb. With
-    /// [`Access::CacheOnly`], it does not wait for the disk.
-    pub(super) fn read_direct(&self, object: &Object, place: Range<usize>, access: Access) -> Option<Block> {
-        let block = self.read_at_addresses(object, place.clone(), access);
+    /// [`Access::CacheOnly`], it does not wait for the disk. It fails only if the disk does.
+    pub(super) fn read_direct(
+        &self,
+        object: &Object,
+        place: Range<usize>,
+        access: Access,
+    ) -> Result<Option<Block>, Broken> {
+        let block = unless_corrupt(self.read_at_addresses(object, place.clone(), access))?;
         if block.is_some() || access == Access::CacheOnly {
-            return block;
+            return Ok(block);
         }
         if !seeded::is_on(RunBug::TrustsAddresses) || object.addresses.0.get().is_none() {
-            self.locate(object).ok()?;
+            unless_corrupt(self.locate(object).map(Some))?;
         }
-        self.read_at_addresses(object, place, access)
+        unless_corrupt(self.read_at_addresses(object, place, access))
     }
 
-    fn read_at_addresses(&self, object: &Object, place: Range<usize>, access: Access) -> Option<Block> {
-        object.addresses.0.get()?;
+    /// Returns `None` if an address is unknown, or if the read would wait although it may not.
+    fn read_at_addresses(
+        &self,
+        object: &Object,
+        place: Range<usize>,
+        access: Access,
+    ) -> Result<Option<Block>, Broken> {
         let mut stored = vec![0; place.len()];
         for (page, within, at) in object.pieces(place.clone()) {
-            let offset = object.addresses.get(page)? + within.start as u64;
-            let out = &mut stored[at..][..within.len()];
-            let is_read = match access {
-                Access::CacheOnly => self.file.read_cached(offset, out),
-                Access::Blocking | Access::Bulk => self.file.read_at(offset, out).is_ok(),
+            let Some(address) = object.addresses.get(page) else {
+                return Ok(None);
             };
-            if !is_read {
-                return None;
+            let (offset, out) = (address + within.start as u64, &mut stored[at..][..within.len()]);
+            if access != Access::CacheOnly {
+                self.file.read_at(offset, out)?;
+            } else if !self.file.read_cached(offset, out) {
+                return Ok(None);
             }
         }
-        Block::decode_owned(object.id, place.start, stored).ok()
+        Ok(Some(Block::decode_owned(object.id, place.start, stored)?))
     }
 
     /// Finds the addresses of all pages of an object in the last durable commit.

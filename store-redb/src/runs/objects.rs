@@ -205,7 +205,7 @@ impl Runs {
     }
 
     fn read_block(&self, object: &Object, place: Range<usize>, access: Access) -> Result<Block, ReadError> {
-        if let Some(block) = self.read_direct(object, place.clone(), access) {
+        if let Some(block) = self.read_direct(object, place.clone(), access)? {
             self.misses
                 .fetch_add(u64::from(access != Access::Bulk), Ordering::Relaxed);
             return Ok(block);
