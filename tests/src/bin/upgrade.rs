@@ -8,7 +8,7 @@ use clap::{Parser, ValueEnum};
 use flotilla_tests::cluster::{Cluster, Node, ask_with, flotilla, wait_until};
 use redis::Commands;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// Writes between two steps.
@@ -23,17 +23,32 @@ fn key(number: u64) -> String {
     format!("{:x}:{number}", number % 16)
 }
 
-/// Writes keys in a row, each until some node acknowledges it. Returns the longest time that one took.
-fn write(ports: &[u16], written: &AtomicU64, is_over: &AtomicBool) -> Duration {
-    let (mut longest, mut connection, mut ports) = (Duration::ZERO, None, ports.iter().cycle());
+/// Writes keys in a row, each until some node acknowledges it. Returns the longest time that one took, without the attempts
+/// through nodes that are `excused`. Those nodes are given by their index.
+fn write(
+    ports: &[u16],
+    excused: impl Fn(usize) -> bool,
+    written: &AtomicU64,
+    is_over: &AtomicBool,
+) -> Duration {
+    let (mut longest, mut at) = (Duration::ZERO, 0);
+    let mut connection = connect(ports[at]).ok();
     while !is_over.load(Ordering::Relaxed) {
-        let (number, begun) = (written.load(Ordering::Relaxed), Instant::now());
+        let (number, begun, mut excused_time) =
+            (written.load(Ordering::Relaxed), Instant::now(), Duration::ZERO);
         let set = |open: &mut redis::Connection| open.set::<_, _, ()>(key(number), number).is_ok();
-        while !connection.as_mut().is_some_and(set) {
+        loop {
+            let (attempt, is_excused) = (Instant::now(), excused(at));
+            let is_done = connection.as_mut().is_some_and(set);
+            excused_time += attempt.elapsed() * u32::from(is_excused);
+            if is_done {
+                break;
+            }
             assert!(begun.elapsed() < Duration::from_secs(30), "nobody takes {number}");
-            connection = connect(*ports.next().expect("a cycle")).ok();
+            at = (at + 1) % ports.len();
+            connection = connect(ports[at]).ok();
         }
-        longest = longest.max(begun.elapsed());
+        longest = longest.max(begun.elapsed() - excused_time);
         written.store(number + 1, Ordering::Relaxed);
     }
     longest
@@ -78,8 +93,14 @@ fn main() {
         let wanted = written.load(Ordering::Relaxed) + WRITES;
         wait_until("writes go on", || written.load(Ordering::Relaxed) >= wanted);
     };
+    // A node of c145072 waits for seconds if it has forwarded a write to a node that was killed.
+    let upgraded = AtomicUsize::new(0);
+    let excused = |at| from == Release::C145072 && at >= upgraded.load(Ordering::Relaxed);
     let longest = std::thread::scope(|scope| {
-        let (writer, over) = (scope.spawn(|| write(&ports, &written, &is_over)), Over(&is_over));
+        let (writer, over) = (
+            scope.spawn(|| write(&ports, excused, &written, &is_over)),
+            Over(&is_over),
+        );
         for at in 0..cluster.nodes.len() {
             go_on();
             if from == Release::E9c6b76 {
@@ -93,6 +114,7 @@ fn main() {
                 );
             }
             upgrade(&mut cluster.nodes[at], from);
+            upgraded.store(at + 1, Ordering::Relaxed);
         }
         go_on();
         drop(over);
