@@ -25,8 +25,9 @@ pub const LOAD_ROUNDS_MAX: u8 = 6;
 /// the state machine's cache before they are used.
 pub(crate) const BATCH_ENTRIES_MAX: u32 = 512;
 
-/// From its second wait for a load on, a batch is divided by this number each time, and the rest of it is applied later.
-pub(crate) const BATCH_SHRINK_FACTOR: u32 = 4;
+/// The limit for a batch falls to this while batches need many rounds of loads. It is not lower, so that a group whose rows
+/// are always evicted still applies this many entries for each [`LOAD_ROUNDS_MAX`] waits.
+pub(crate) const BATCH_ENTRIES_MIN: u32 = 32;
 
 /// A follower whose entries wait for loads takes no more appends while this many bytes are committed and not applied.
 pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
@@ -154,10 +155,6 @@ pub(crate) const SNAPSHOT_ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const ENTRY_ROOM_OVERHEAD: u64 = 128;
 
 const _: () = {
-    assert!(
-        BATCH_ENTRIES_MAX <= BATCH_SHRINK_FACTOR.pow(LOAD_ROUNDS_MAX as u32 - 1),
-        "the attempt that blocks covers a single entry"
-    );
     assert!(
         INBOX_REQUESTS_MAX <= WAITING_PER_GROUP_MAX,
         "a full inbox must fit into one idle group"

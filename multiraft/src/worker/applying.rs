@@ -5,8 +5,8 @@
 //! * **Loads.** [`StateMachine::prepare`] starts the reads that a batch of entries needs. If it reports a load, the batch goes
 //!   back to its replica until the load has ended, and other groups continue. The next round covers only that same batch, so
 //!   newer entries cannot starve it. A read that needs a load waits in its group's `Waiters` in the same way.
-//! * **Shrinking.** A batch that misses again may be evicting its own rows, so it shrinks with each further round. The attempt
-//!   after [`LOAD_ROUNDS_MAX`] rounds blocks, and it covers a single entry.
+//! * **A cache that is too small.** After [`LOAD_ROUNDS_MAX`] rounds, the batch is applied without further loads, one entry at a
+//!   time and within the time limit of each turn. A batch that needed many rounds also makes the group's next batches smaller.
 //! * **Overtaking.** While a group's entries wait for a load, its reads do not wait for those that cannot change their
 //!   answers ([`StateMachine::try_query_ahead`]).
 //! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so that the loads
@@ -19,7 +19,7 @@
 
 use super::{Clock, Worker, mark_dirty, touch};
 use crate::limits::{
-    APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, BATCH_SHRINK_FACTOR, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
+    APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
     UNAPPLIED_BYTES_MAX,
 };
 use crate::machine::{LoadId, SplitChild, StateMachine};
@@ -55,6 +55,8 @@ pub(crate) struct GroupLoads {
     batch_end: Index,
     /// The number of times the deferred batch has waited.
     rounds: u8,
+    /// The number of times that the limit for a batch is halved.
+    halvings: u32,
     /// The number of further log writes that are prefetched if none of them needs a load.
     prefetches: u8,
 }
@@ -70,23 +72,31 @@ impl GroupLoads {
         self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
     }
 
-    /// Returns the entries to try now: the batch that was deferred, or else the first ones of `committed`, which is not empty.
+    /// Returns the entries to try now: those of the batch that was deferred, or else the first ones of `committed`, which is not
+    /// empty.
     fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
         if committed[0].id.index > self.batch_end {
-            self.rounds = 0;
-            return &committed[..committed.len().min(BATCH_ENTRIES_MAX as usize)];
+            self.halvings = match std::mem::take(&mut self.rounds) {
+                0 | 1 => self.halvings.saturating_sub(1),
+                2 => self.halvings,
+                _ => (self.halvings + 2).min((BATCH_ENTRIES_MAX / BATCH_ENTRIES_MIN).ilog2()),
+            };
+            return &committed[..committed.len().min(self.batch_entries() as usize)];
         }
-        &committed[..committed.partition_point(|entry| entry.id.index <= self.batch_end)]
+        match self.rounds {
+            LOAD_ROUNDS_MAX => &committed[..1],
+            _ => &committed[..committed.partition_point(|entry| entry.id.index <= self.batch_end)],
+        }
     }
 
-    /// Records that `batch` waits for `load`, and shrinks it if it has waited before.
+    fn batch_entries(&self) -> u32 {
+        BATCH_ENTRIES_MAX >> self.halvings
+    }
+
+    /// Records that `batch` waits for `load`.
     fn defer(&mut self, batch: &[Entry], load: LoadId) {
-        let kept = match self.rounds {
-            0 => batch.len(),
-            _ => batch.len().div_ceil(BATCH_SHRINK_FACTOR as usize),
-        };
         self.awaited = Some(load);
-        self.batch_end = batch[kept - 1].id.index;
+        self.batch_end = batch.last().expect("batches are not empty").id.index;
         self.rounds += 1;
         self.prefetches = PREFETCHED_WRITES;
     }
@@ -122,8 +132,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let mut committed = std::mem::take(&mut self.committed);
         let earlier = committed.partition_point(|(id, _)| Some(*id) < first);
         committed.rotate_left(earlier);
-        let is_one_batch =
-            matches!(&committed[..], [(_, entries)] if entries.len() <= BATCH_ENTRIES_MAX as usize);
+        let is_one_batch = matches!(&committed[..], [(id, entries)]
+            if entries.len() <= BATCH_ENTRIES_MIN as usize && self.groups[id].loads.rounds < LOAD_ROUNDS_MAX);
         let late = (!is_one_batch).then(|| clock.now() + APPLY_TIME_SOFT);
         let is_late = || late.is_some_and(|late| clock.now() >= late);
         let mut born = Vec::new();
@@ -190,7 +200,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            let horizon = Index(group.applied.index.0 + u64::from(BATCH_ENTRIES_MAX));
+            let horizon = Index(group.applied.index.0 + u64::from(group.loads.batch_entries()));
             let prepared = match entries.partition_point(|entry| entry.id.index <= horizon) {
                 0 => Ok(()),
                 near => self.machine.prepare(id, &entries[..near]),

@@ -197,17 +197,30 @@ fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
 }
 
 #[test]
-fn a_batch_that_keeps_missing_shrinks_until_a_single_entry_blocks() {
+fn a_batch_that_keeps_missing_is_applied_whole_in_short_turns_and_later_ones_are_smaller() {
     let mut trio = Trio::led_by_first(1);
     trio.set_cold(0, &[Tally::add(1)]);
-    trio.take_prepared(0);
     trio.commit_ones(2000);
-    for _ in 0..LOAD_ROUNDS_MAX {
-        assert_eq!(trio.sum(0), 0);
-        trio.end_loads(0);
+    (1..LOAD_ROUNDS_MAX).for_each(|_| trio.end_loads(0));
+    assert_eq!(trio.sum(0), 0);
+    trio.wake_after_loads(0);
+    trio.clock
+        .step
+        .set(u64::try_from(APPLY_TIME_SOFT.as_nanos()).unwrap());
+    for sum in 1..=3 {
+        trio.turn(0);
+        assert_eq!(trio.sum(0), sum, "each entry takes the time of a whole turn");
     }
-    assert_eq!(trio.take_prepared(0), [512, 512, 128, 32, 8, 2, 512]);
-    assert_eq!(trio.sum(0), 1);
+    trio.clock.step.set(0);
+    trio.settle();
+    for sum in [512, 512 + 128, 512 + 128 + 32, 512 + 128 + 2 * 32] {
+        assert_eq!(trio.sum(0), sum);
+        (0..LOAD_ROUNDS_MAX).for_each(|_| trio.end_loads(0));
+    }
+    trio.set_cold(0, &[]);
+    trio.take_prepared(0);
+    trio.end_loads(0);
+    assert_eq!(trio.take_prepared(0)[..5], [32, 64, 128, 256, 512]);
 }
 
 #[test]
