@@ -131,6 +131,13 @@ pub trait StateMachine {
     fn split_off(&mut self) -> Vec<SplitChild> {
         Vec::new()
     }
+    /// Returns `true` if applying `command` may split its group. A machine that implements [`split_off`](Self::split_off)
+    /// must implement this, too. Otherwise a change of the membership can remove all voters of a group before they have
+    /// applied a split, and the new group then never elects a leader.
+    fn may_split(&self, command: &[u8]) -> bool {
+        let _ = command;
+        false
+    }
     /// Discards the state that the last `apply` made for `child`, a group that [`split_off`](Self::split_off) returned and
     /// that the worker does not open. That happens if this node's replica of `child` already has a state, is installing a
     /// snapshot, or was removed. A state that `child` had before the split must stay. Called in the turn of that `apply`,

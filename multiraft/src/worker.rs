@@ -44,8 +44,8 @@ use crate::wire::GroupMessage;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use raft_core::{
-    Lapse, LeadershipChange, LogWrite, MemberChange, Message, Options, ReadPolicy, Ready, Replica, Restored,
-    Status,
+    ChangeRefused, Lapse, LeadershipChange, LogWrite, MemberChange, Message, Options, ReadPolicy, Ready,
+    Replica, Restored, Status,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -682,6 +682,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn change(&mut self, group: GroupId, changes: &[MemberChange], ticket: Ticket) {
         if self.stopped {
             return ticket.answer(Outcome::Refused(Refusal::Stopping));
+        }
+        if self.has_proposed_split(group) {
+            return ticket.answer(Outcome::Refused(Refusal::Change(ChangeRefused::InFlight)));
         }
         let now = self.moment.now;
         let Some(found) = self.groups.get_mut(&group) else {

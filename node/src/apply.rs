@@ -369,6 +369,10 @@ impl StateMachine for Machine {
         }
     }
 
+    fn may_split(&self, command: &[u8]) -> bool {
+        crate::split::is_split(command)
+    }
+
     fn may_grow_slightly(&self, command: &[u8]) -> bool {
         kv::growth::rewrites(command) > 0
     }

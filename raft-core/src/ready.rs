@@ -187,7 +187,7 @@ pub enum Refused {
 /// Why a change of the membership was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRefused {
-    /// The one before is not committed, or still joint. Try again later.
+    /// The previous change is not committed or is still joint, or the group is being split. Try again later.
     InFlight,
     /// The leader has not committed an entry of its own term yet. Try again later.
     TermNotCommitted,

@@ -698,6 +698,11 @@ impl Replica {
         entries.take_while(|entry| entry.id.index <= self.marks.commit)
     }
 
+    /// Returns the entries that are not applied yet in order, whether or not they are committed.
+    pub fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.log.after(self.marks.applied)
+    }
+
     /// All that was decided is durable.
     pub fn is_durable(&self) -> bool {
         self.writes.hard_durable() == self.hard && self.writes.durable() == self.log.last().index

@@ -172,6 +172,10 @@ impl StateMachine for Tally {
         std::mem::take(&mut self.split_off)
     }
 
+    fn may_split(&self, command: &[u8]) -> bool {
+        command.starts_with(SPLITS)
+    }
+
     fn discard_child(&mut self, child: GroupId) {
         self.inherited.remove(&child);
     }

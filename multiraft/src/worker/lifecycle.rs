@@ -101,6 +101,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             match &notice.saying {
                 _ if self.stopped => {}
                 _ if self.lifecycle.held_back.contains_key(&notice.group) => {} // whoever says it will say it again
+                // Both can end the replica, which must apply its split first (B5). The sender repeats them.
+                Saying::Contact { .. } | Saying::Gone if self.has_committed_split(notice.group) => {}
                 Saying::Contact { descriptor } => self.on_contact(from, &notice, descriptor),
                 Saying::Gone => self.on_gone(from, &notice),
                 Saying::Absent { lowest } => self.on_absent(from, &notice, *lowest),

@@ -13,13 +13,18 @@
 //!   store cannot make that decision, because it learns of a snapshot, a tombstone or a newer replica of the child only when they are
 //!   durable. So if the worker does not create the child, it has the state discarded ([`StateMachine::discard_child`]). Otherwise the
 //!   next checkpoint would hold a state that belongs to no replica.
+//! * **B5, the voters apply the split before they leave.** A child starts with the voters that its parent had at the split, and
+//!   elects a leader only if one of them has its state. A voter that is removed before it applies the split never gets that
+//!   state. So a leader refuses changes of the membership while its log holds an unapplied split, and the majority that
+//!   accepts the next change therefore knows that the split is committed. A replica that knows this ignores the news of its
+//!   removal until it has applied the split.
 
 use super::{Worker, touch};
 use crate::limits::{CHILD_CAMPAIGN_INTERVAL, CHILD_CAMPAIGNS_MAX};
 use crate::machine::{SplitChild, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::{Birth, RaftStorage, RestoredGroup, Split};
-use crate::types::{GroupId, HardState, Instant, ReplicaId};
+use crate::types::{Entry, GroupId, HardState, Instant, Payload, ReplicaId};
 use raft_core::ReadId;
 
 /// A child whose parent's replay has not come to the split.
@@ -67,6 +72,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.lifecycle.held_back.insert(found.group, held_back);
         }
         waits
+    }
+
+    /// Returns `true` if this worker leads `group` and has not applied a split that is in its log (B5).
+    pub(super) fn has_proposed_split(&self, group: GroupId) -> bool {
+        let replica = self.groups.get(&group).map(|found| found.replica());
+        replica
+            .is_some_and(|replica| replica.is_leader() && replica.unapplied().any(|entry| self.splits(entry)))
+    }
+
+    /// Returns `true` if the replica of `group` has not applied a split that it knows to be committed (B5).
+    pub(super) fn has_committed_split(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|found| {
+            let mut committed = found.replica().committed_after(found.applied.index);
+            committed.any(|entry| self.splits(entry))
+        })
+    }
+
+    fn splits(&self, entry: &Entry) -> bool {
+        matches!(&entry.payload, Payload::Command(_, command) if self.machine.may_split(command))
     }
 
     /// Who was split off in this turn, and off whom, begins to exist.

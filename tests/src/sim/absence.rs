@@ -54,6 +54,11 @@ impl Options {
                 (self.nodes, self.founders) = (4, 3);
                 (self.changes, self.splits) = (every(60), every(100));
             }
+            Some(Bug::VotersLeaveBeforeSplit) => {
+                (self.nodes, self.founders, self.replaces_splitting_voters) = (5, 3, true);
+                (self.changes, self.splits) = (every(30), every(150));
+                (self.crashes, self.partitions, self.pauses) = (None, None, None);
+            }
             _ => {}
         }
     }

@@ -96,6 +96,8 @@ pub enum Bug {
     RemovedReplicaAsksOnlyMembers,
     /// The state that a split made for a child stays, although the worker does not create the child.
     UnbornChildIsKept,
+    /// Voters are removed from a range before they have applied its split.
+    VotersLeaveBeforeSplit,
     /// A node forgets to report some changes of its ranges to the meta group.
     ReportsAreForgotten,
     /// A node that starts uses its wall clock without comparing it with those of the others.
@@ -144,7 +146,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 66] = [
+    pub const ALL: [Bug; 67] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -189,6 +191,7 @@ impl Bug {
         Bug::FreezeWakesNobody,
         Bug::RemovedReplicaAsksOnlyMembers,
         Bug::UnbornChildIsKept,
+        Bug::VotersLeaveBeforeSplit,
         Bug::ReportsAreForgotten,
         Bug::ClockIsTrustedAtStart,
         Bug::MetaForgetsGrants,
@@ -251,6 +254,7 @@ impl Bug {
             | Bug::FreezeWakesNobody
             | Bug::RemovedReplicaAsksOnlyMembers
             | Bug::UnbornChildIsKept
+            | Bug::VotersLeaveBeforeSplit
             | Bug::ReportsAreForgotten
             | Bug::MetaForgetsGrants
             | Bug::ForwardsAreUnfenced

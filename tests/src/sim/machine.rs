@@ -293,6 +293,10 @@ impl StateMachine for Machine {
         self.lock().split_off()
     }
 
+    fn may_split(&self, command: &[u8]) -> bool {
+        self.lock().may_split(command)
+    }
+
     fn discard_child(&mut self, child: GroupId) {
         self.lock().discard_child(child);
     }

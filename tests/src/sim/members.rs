@@ -28,6 +28,8 @@ pub(super) struct Members {
     pub(super) absence: Absence,
     /// A node that has not applied a split, and the child from which it is to be removed.
     pub(super) straggler: Option<(NodeId, GroupId)>,
+    /// A leader that cannot commit its split, and the group whose voters it is to replace.
+    pub(super) splitting: Option<(NodeId, GroupId)>,
 }
 
 impl Members {
@@ -40,6 +42,7 @@ impl Members {
             orders: BTreeMap::new(),
             absence: Absence::default(),
             straggler: None,
+            splitting: None,
         }
     }
 
@@ -130,7 +133,7 @@ pub(super) fn unnamed(node: NodeId) -> ReplicaId {
 impl World {
     /// Orders some group's leader to change its membership in some way; now and then somebody who does not lead.
     pub(super) fn change(&mut self) {
-        if self.remove_straggler() || self.advance_absence() {
+        if self.replace_splitting_voters() || self.remove_straggler() || self.advance_absence() {
             return;
         }
         let group = self.plan.rng().pick(&self.members.groups());

@@ -42,6 +42,8 @@ pub struct Options {
     pub(super) changes: Option<Every>,
     /// Ranges become several; the model of a disk knows nothing of it.
     pub(super) splits: Option<Every>,
+    /// Whether all voters of a range are replaced while its split is not committed yet.
+    pub(super) replaces_splitting_voters: bool,
     /// Neighbouring ranges become one; likewise.
     pub(super) merges: Option<Every>,
     /// The cluster places its replicas itself: then nobody changes members at random.
@@ -208,6 +210,7 @@ impl Options {
             pauses: every(&mut rng, 400, (150, 600), (1, 8)),
             transfers: every(&mut rng, 500, (60, 500), (1, 1)),
             splits: every(&mut rng.fork("splits"), 800, (60, 600), (1, 1)),
+            replaces_splitting_voters: false,
             merges: every(&mut rng.fork("merges"), 700, (60, 500), (1, 1)),
             placement: None,
             safety: rng.between(1500, 4000) * MS,

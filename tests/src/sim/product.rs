@@ -298,6 +298,10 @@ impl StateMachine for Product {
         born
     }
 
+    fn may_split(&self, command: &[u8]) -> bool {
+        self.bug != Some(Bug::VotersLeaveBeforeSplit) && self.machine.may_split(command)
+    }
+
     fn discard_child(&mut self, child: GroupId) {
         if self.bug != Some(Bug::UnbornChildIsKept) {
             self.machine.discard_child(child);

@@ -4,6 +4,7 @@ use super::bugs::Bug;
 use super::clock::{MS, Nanos};
 use super::faults::Fault;
 use super::keys;
+use super::schedule::Happening;
 use super::world::World;
 use bytes::Bytes;
 use flotilla::descriptor::RangeDescriptor;
@@ -15,6 +16,9 @@ use multiraft::{Event, GroupId, MemberChange, NodeId};
 /// child meanwhile.
 const STRAGGLERS: u64 = 200;
 const STRAGGLER_PAUSE: Nanos = 400 * MS;
+
+/// The time for which a leader receives nothing after it has proposed a split whose voters are to be replaced.
+const DEAFNESS: Nanos = 500 * MS;
 
 /// The answer to an order says that the range was split.
 pub(super) fn is_done(answer: &Bytes) -> bool {
@@ -55,6 +59,39 @@ impl World {
         self.node(node).seats[worker].sender.push(order);
         self.collect_answers();
         self.wake(node, worker);
+        if self.options.replaces_splitting_voters {
+            self.deafen_leader(node, group);
+        }
+    }
+
+    /// Cuts the links to `leader` for a while, if `group` has learners that could replace its voters. The leader then
+    /// replicates its split, but cannot commit it.
+    fn deafen_leader(&mut self, leader: NodeId, group: GroupId) {
+        let membership = &self.members.latest(group).1;
+        if membership.learners.is_empty() || membership.voters.len() < 2 {
+            return;
+        }
+        self.members.splitting = Some((leader, group));
+        for from in self.living().into_iter().filter(|node| *node != leader) {
+            self.swizzle(from, leader, true);
+            let (to, is_cut) = (leader, false);
+            self.schedule
+                .push(self.now + DEAFNESS, Happening::Swizzle { from, to, is_cut });
+        }
+    }
+
+    /// Orders the leader that cannot commit its split to replace all voters with the learners. Returns `false` if there is
+    /// no such leader.
+    pub(super) fn replace_splitting_voters(&mut self) -> bool {
+        let Some((leader, group)) = self.members.splitting.take() else {
+            return false;
+        };
+        let membership = &self.members.latest(group).1;
+        let promotions = membership.learners.iter().copied().map(MemberChange::Promote);
+        let removals = membership.voters.iter().copied().map(MemberChange::Remove);
+        let changes = promotions.chain(removals).collect();
+        self.request_change(leader, group, changes);
+        true
     }
 
     /// Keys in use at which this range may be split: both sides keep one.

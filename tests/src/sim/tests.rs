@@ -160,6 +160,20 @@ fn nothing_stays_stuck_where_groups_move_away_from_an_absent_node() {
 }
 
 #[test]
+fn children_elect_leaders_although_the_voters_of_their_parents_are_replaced() {
+    let settings = Settings {
+        faults_of: Some(Bug::VotersLeaveBeforeSplit),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    for seed in 1..=20 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+    }
+}
+
+#[test]
 fn reads_that_overtake_entries_during_slow_loads_are_linearizable() {
     let settings = Settings {
         faults_of: Some(Bug::ReadOvertakesWriteOfItsKey),
@@ -250,6 +264,7 @@ finds! {
     a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
     a_freeze_that_wakes_nobody_leaves_its_range_frozen: FreezeWakesNobody, "is frozen for", 60;
     a_removed_replica_that_asks_only_its_members_remains: RemovedReplicaAsksOnlyMembers, "keeps a removed replica", 30;
+    a_child_whose_voters_left_before_the_split_never_serves: VotersLeaveBeforeSplit, "serves no write", 60;
     a_childs_state_without_a_replica_is_seen: UnbornChildIsKept, "has a state and no replica", 60;
     a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
     a_clock_that_is_trusted_at_a_start_moves_a_range: ClockIsTrustedAtStart, "an unconfirmed clock", 20;

@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::{APPLY_TIME_SOFT, LOAD_ROUNDS_MAX, UNAPPLIED_BYTES_MAX};
 
 impl Trio {
-    fn set_cold(&mut self, node: usize, cold: &[Bytes]) {
+    pub(super) fn set_cold(&mut self, node: usize, cold: &[Bytes]) {
         self.nodes[node].worker.machine.cache.cold = cold.to_vec();
     }
 
@@ -38,7 +38,7 @@ impl Trio {
     }
 
     /// Ends the loads that are queued, and lets everything happen that follows from it.
-    fn end_loads(&mut self, node: usize) {
+    pub(super) fn end_loads(&mut self, node: usize) {
         self.wake_after_loads(node);
         self.settle();
     }

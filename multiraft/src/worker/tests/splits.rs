@@ -1,8 +1,9 @@
-//! Groups that are born by splits: the rules B1 to B3 of `worker::splits`, with crashes around them.
+//! Groups that are born by splits: the rules B1 to B5 of `worker::splits`, with crashes around them.
 
 use super::snapshots::Fate;
 use super::*;
 use crate::wire::{Notice, Saying};
+use raft_core::{ChangeRefused, MemberChange};
 
 const CHILD: GroupId = GroupId(7);
 
@@ -268,4 +269,39 @@ fn b4_a_childs_state_is_discarded_if_its_tombstone_or_a_newer_replica_is_not_dur
         );
         assert!(!worker.machine().has_unopened(CHILD));
     }
+}
+
+#[test]
+fn b5_a_leader_changes_no_members_until_it_has_applied_its_split() {
+    let mut trio = rich();
+    let removal = [MemberChange::Remove(ReplicaId(GROUP.0 * 10 + 3))];
+    trio.split(0);
+    trio.turn(0);
+    let early = trio.change(0, &removal);
+    trio.settle();
+    assert_eq!(
+        trio.outcome(early),
+        refused(Refusal::Change(ChangeRefused::InFlight))
+    );
+    let later = trio.change(0, &removal);
+    trio.pass(Duration::from_millis(300));
+    assert_eq!(trio.outcome(later), Some(Outcome::Answered(Bytes::new())));
+}
+
+#[test]
+fn b5_a_removed_replica_applies_a_committed_split_before_it_ends() {
+    let mut trio = rich();
+    trio.set_cold(2, &[Tally::split(CHILD, &voters())]);
+    trio.nodes[2].worker.machine.refuse_newcomers();
+    trio.split(0);
+    trio.pass(Duration::from_millis(300));
+    trio.change(0, &[MemberChange::Remove(ReplicaId(GROUP.0 * 10 + 3))]);
+    trio.pass(Duration::from_secs(3));
+    assert!(
+        trio.nodes[2].worker.status(GROUP).is_some(),
+        "it has yet to split"
+    );
+    trio.set_cold(2, &[]);
+    trio.end_loads(2);
+    assert_eq!(trio.nodes[2].worker.machine().sum(CHILD), 20);
 }
