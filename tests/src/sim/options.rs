@@ -160,7 +160,7 @@ pub(super) struct Disk {
     pub(super) stall_max: Nanos,
     /// How many times slower one node's disk is.
     pub(super) slow_factor: u64,
-    /// How many times longer than usual a load takes.
+    /// The factor by which loads take longer than usual.
     pub(super) load_factor: u64,
     /// In permille of crashes: some writes whose sync did not return survive all the same.
     pub(super) survivors: u64,
