@@ -120,8 +120,8 @@ pub trait StateMachine {
     /// # Errors
     ///
     /// Returns the last load that the entries need. The worker serves other groups until [`loaded`](Self::loaded) reaches
-    /// it, and then calls this again. From the third call on, it passes fewer of the entries each time. After
-    /// [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds it applies the first entry anyway.
+    /// it, and then calls this again with the same entries. After [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX)
+    /// rounds it applies them one at a time without further loads.
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
         let _ = (group, entries);
         Ok(())
