@@ -74,7 +74,9 @@ pub use raft_core::{
 };
 pub use receiving::{Incoming, Question, Snapshots};
 pub use room::{Refusals, Room, Space};
-pub use snapshot::{SnapshotEvent, SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged};
+pub use snapshot::{
+    SnapshotEvent, SnapshotFailure, SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged,
+};
 pub use storage::{
     BatchId, Birth, Completion, CompletionSink, CutId, FetchRequest, GroupRow, GroupWrite, Install, LogBatch,
     RaftStorage, RestoredGroup, Split, StagingId, Tombstone, node_of,

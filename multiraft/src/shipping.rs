@@ -5,7 +5,7 @@ use crate::bulk::{Bulk, BulkHandle, BulkOutcome, BulkSource};
 use crate::event::Event;
 use crate::inbox::InboxSender;
 use crate::network::RaftNetwork;
-use crate::snapshot::{Address, Sent, SnapshotEvent, SnapshotReader};
+use crate::snapshot::{Address, Sent, SnapshotEvent, SnapshotFailure, SnapshotReader};
 use crate::storage::RaftStorage;
 use crate::types::{GroupId, Index, Life, NodeId};
 use crate::wire;
@@ -196,7 +196,10 @@ impl BulkSource for Source {
                 Some(index) => (SnapshotOutcome::Taken(index), String::new()),
                 None => (SnapshotOutcome::Failed, "an answer without a position".to_owned()),
             },
-            BulkOutcome::Refused(words) => (SnapshotOutcome::Failed, format!("refused: {words}")),
+            BulkOutcome::Refused(words) => (
+                SnapshotOutcome::Failed,
+                format!("{}{words}", SnapshotFailure::REFUSED),
+            ),
             BulkOutcome::Cancelled(words) => (SnapshotOutcome::Failed, format!("cancelled: {words}")),
             BulkOutcome::NotSent(_) => (SnapshotOutcome::Failed, String::new()),
             BulkOutcome::Lost(words) => (SnapshotOutcome::Failed, format!("lost: {words}")),

@@ -154,3 +154,56 @@ pub(crate) type Reply = SyncSender<Verdict>;
 /// A worker's word on a snapshot: to an offer, that it is welcome (the index says nothing); to an arrival, how far this
 /// replica reflects the log now, durably. Or why not.
 pub(crate) type Verdict = Result<Index, String>;
+
+/// The reason why a snapshot did not reach its replica, as far as the sender acts on it.
+///
+/// A receiver explains a rejection in text, so this type is the only place that interprets that text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SnapshotFailure {
+    /// The receiver rejected the snapshot because it lacks disk space.
+    NoSpace,
+    /// The snapshot failed for another reason.
+    Other,
+}
+
+impl SnapshotFailure {
+    /// The message with which a [`SnapshotStaging`] or a [`SnapshotWriter`] reports a lack of disk space.
+    pub const NO_SPACE: &str = "there is not enough disk space for the snapshot";
+
+    /// The prefix of the reason for a snapshot that the receiver rejected.
+    pub(crate) const REFUSED: &str = "refused: ";
+
+    /// Parses the reason that a worker reported for a failed snapshot.
+    pub fn parse(reason: &str) -> SnapshotFailure {
+        // Receivers of 0.1.1 send the second message. Their store has one message for both a full disk and too
+        // many snapshots, which is therefore not counted.
+        match reason.strip_prefix(SnapshotFailure::REFUSED) {
+            Some(SnapshotFailure::NO_SPACE | "disk space is short") => SnapshotFailure::NoSpace,
+            _ => SnapshotFailure::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SnapshotFailure::{self, NoSpace, Other};
+
+    #[test]
+    fn only_a_receiver_that_names_its_disk_lacks_space() {
+        for (reason, expected) in [
+            (
+                "refused: there is not enough disk space for the snapshot",
+                NoSpace,
+            ),
+            ("refused: disk space is short", NoSpace),
+            ("cancelled: disk space is short", Other),
+            (
+                "refused: too many snapshots are being staged, or disk space is short",
+                Other,
+            ),
+        ] {
+            assert_eq!(SnapshotFailure::parse(reason), expected, "{reason}");
+        }
+    }
+}

@@ -76,6 +76,8 @@ pub struct Report {
     pub passed: bool,
     /// One line per check, `[+]name ok` or `[-]name failed: why`, then a verdict.
     pub text: String,
+    /// The name and the error of each check that failed.
+    pub(crate) failures: Vec<(&'static str, String)>,
 }
 
 impl Health {
@@ -112,6 +114,7 @@ impl Health {
         let mut report = Report {
             passed: true,
             text: String::new(),
+            failures: Vec::new(),
         };
         if kind == Kind::Ready {
             self.note(&mut report, kind, "started", self.started_answer());
@@ -135,7 +138,7 @@ impl Health {
         (!draining).then_some(()).ok_or_else(|| "stopping".to_owned())
     }
 
-    fn note(&self, report: &mut Report, kind: Kind, name: &str, answer: Result<(), String>) {
+    fn note(&self, report: &mut Report, kind: Kind, name: &'static str, answer: Result<(), String>) {
         self.metrics.health(kind.name(), name, answer.is_ok());
         match answer {
             Ok(()) if name == "not_draining" && (self.is_drained)() => writeln!(
@@ -145,6 +148,7 @@ impl Health {
             Ok(()) => writeln!(report.text, "[+]{name} ok"),
             Err(why) => {
                 report.passed = false;
+                report.failures.push((name, why.clone()));
                 writeln!(report.text, "[-]{name} failed: {why}")
             }
         }

@@ -117,7 +117,27 @@ pub(crate) fn io_error(action: &str, source: std::io::Error) -> OpenError {
     }
 }
 
+/// One of the two files of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreFile {
+    /// The redb database, or the directory that holds it.
+    State,
+    /// The log, which can be on another disk.
+    Log,
+}
+
 impl OpenError {
+    /// Returns the file that an [`OpenError::Io`] concerns, or `None` for any other error.
+    pub fn file(&self) -> Option<StoreFile> {
+        let OpenError::Io { action, .. } = self else {
+            return None;
+        };
+        // The variant is exhaustive and cannot get a field, so every action names the log or ends with its path.
+        let is_log = action.ends_with("log") || action.ends_with("log.new") || action.contains("the log");
+        Some(if is_log { StoreFile::Log } else { StoreFile::State })
+    }
+
     /// The process exit code for a node that cannot start because of this.
     pub fn code(&self) -> i32 {
         match self {
@@ -129,5 +149,18 @@ impl OpenError {
             OpenError::Options(_) => CONFIGURATION_CODE,
             OpenError::NoSpace { .. } | OpenError::Io { .. } => ExitReason::WriteFailed.code(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_io_error_names_its_file() {
+        let file = |action| io_error(action, std::io::ErrorKind::PermissionDenied.into()).file();
+        assert_eq!(file("read the log's header"), Some(StoreFile::Log));
+        assert_eq!(file("open /disk/node.log.new"), Some(StoreFile::Log));
+        assert_eq!(file("open the state file"), Some(StoreFile::State));
     }
 }

@@ -68,7 +68,7 @@ mod upkeep;
 pub use amend::AmendError;
 pub use directory::Directory;
 pub use disk::{Disk, DiskSpace, Disks, FileDisk};
-pub use error::{ExitReason, Fatal, OpenError, exit_process};
+pub use error::{ExitReason, Fatal, OpenError, StoreFile, exit_process};
 pub use files::Files;
 pub use install::{Rows, Staging};
 pub use offline::{Cell, Cells, Offline, Section, Take};

@@ -13,7 +13,10 @@ use crate::limits::{OFFERED_BYTES, STREAMED_ROW_BYTES_MAX};
 use crate::snapshot::Snapshot;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::bulk::BULK_PIECE_BYTES_MAX;
-use multiraft::{GroupId, SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged, StagingId};
+use multiraft::{
+    GroupId, SnapshotFailure, SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged,
+    StagingId,
+};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -132,7 +135,7 @@ impl Door {
         let staging = Staging::begin(Arc::clone(&engine), replaced);
         let staging = staging.ok_or_else(|| match lock(&engine.stagings).is_full() {
             true => "too many snapshots are being staged",
-            false => "there is not enough disk space for a snapshot",
+            false => SnapshotFailure::NO_SPACE,
         })?;
         Ok(Box::new(Writer {
             engine,
@@ -171,7 +174,7 @@ impl Writer {
 
     fn check_space(&self) -> Result<(), String> {
         match self.staging.has_overflowed() {
-            true => Err("there is not enough disk space for the snapshot".to_owned()),
+            true => Err(SnapshotFailure::NO_SPACE.to_owned()),
             false => Ok(()),
         }
     }

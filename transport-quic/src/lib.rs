@@ -52,7 +52,7 @@ pub use identity::{
 };
 pub use pem::CredentialsError;
 pub use quic::Quic;
-pub use refusal::{By, Code, MUST_END, Refusal, Refusals};
+pub use refusal::{By, Code, MUST_END, PeerRejection, Refusal, Refusals};
 pub use status::{LaneStats, LinkState, LinkStats};
 pub use tls::{ALPN_CLIENT, ALPN_PEER};
 pub use transport::{

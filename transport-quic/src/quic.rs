@@ -3,7 +3,7 @@
 use crate::calls::{CallError, NotSent, Reply};
 use crate::identity::{CertifiedName, Credentials};
 use crate::limits::{CALLING_TIME, HEED_INTERVAL, INTRODUCTION_BYTES_MAX};
-use crate::refusal::{CLOSED_BY_PEER, MUST_END};
+use crate::refusal::{MUST_END, PeerRejection};
 use crate::status::LinkState;
 use crate::transport::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Options, Sinks, Transport};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -170,10 +170,7 @@ fn run(
 async fn rejected(transport: &Transport) -> String {
     loop {
         for link in transport.links() {
-            if let LinkState::Down { reason } = link.state
-                && let Some(words) = reason.strip_prefix(CLOSED_BY_PEER)
-                && words.contains(MUST_END)
-            {
+            if let Some(PeerRejection::Fatal(words)) = link.state.peer_rejection() {
                 return format!("{} says: {words}", link.peer);
             }
         }

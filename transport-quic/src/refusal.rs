@@ -15,7 +15,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub const MUST_END: &str = "this process must end";
 
 /// Before the words with which the other side closed a connection.
-pub(crate) const CLOSED_BY_PEER: &str = "closed by the peer: ";
+const CLOSED_BY_PEER: &str = "closed by the peer: ";
+
+/// The prefix of the reason for a TLS handshake that the peer rejected.
+const REFUSED_BY_PEER: &str = "refused by the other side";
+
+/// A rejection of this node by a peer, with the peer's explanation.
+///
+/// The close reason of a QUIC connection is text, and nodes of earlier releases send nothing else. This type
+/// is the only place that interprets that text. See [`LinkState::peer_rejection`](crate::LinkState::peer_rejection).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerRejection<'a> {
+    /// This process must exit, because its disk is a copy or was rolled back. The text contains [`MUST_END`].
+    Fatal(&'a str),
+    /// The peer closed or refused the connection for another reason. A later attempt may succeed.
+    Other(&'a str),
+}
+
+impl<'a> PeerRejection<'a> {
+    /// Parses the reason why a link is down. Returns `None` if the peer did not close or refuse the link.
+    pub(crate) fn parse(reason: &'a str) -> Option<PeerRejection<'a>> {
+        match reason.strip_prefix(CLOSED_BY_PEER) {
+            Some(words) if words.contains(MUST_END) => Some(PeerRejection::Fatal(words)),
+            Some(words) => Some(PeerRejection::Other(words)),
+            None => reason
+                .starts_with(REFUSED_BY_PEER)
+                .then_some(PeerRejection::Other(reason)),
+        }
+    }
+}
 
 /// Why a connection was closed: the application error code on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -311,7 +340,7 @@ fn of_handshake(error: &ConnectionError, whose: &str, words: &str) -> String {
     };
     let by = match by {
         By::Us => "refused here",
-        By::OtherSide => "refused by the other side",
+        By::OtherSide => REFUSED_BY_PEER,
     };
     let what = match refusal {
         Refusal::WrongCa => format!("{whose} was issued by another CA"),
@@ -392,6 +421,29 @@ mod tests {
             describe(&ConnectionError::ConnectionClosed(closed)),
             "refused by the other side: it takes no connections now, as it is starting or stopping, or has too many"
         );
+    }
+
+    /// Nodes of 0.1.1 send this phrase, and search for it to decide whether they must exit.
+    #[test]
+    fn the_phrase_of_a_fatal_rejection_never_changes() {
+        assert_eq!(MUST_END, "this process must end");
+        let closed = |words: &'static str| {
+            describe(&ConnectionError::ApplicationClosed(ApplicationClose {
+                error_code: Code::NotAdmitted.into(),
+                reason: words.into(),
+            }))
+        };
+        let fatal = "the disk was copied; this process must end. Restore it";
+        assert_eq!(
+            PeerRejection::parse(&closed(fatal)),
+            Some(PeerRejection::Fatal(fatal))
+        );
+        assert_eq!(
+            PeerRejection::parse(&closed("busy")),
+            Some(PeerRejection::Other("busy"))
+        );
+        // A node must not exit because of a rejection that it sent itself.
+        assert_eq!(PeerRejection::parse(&format!("refused here: {fatal}")), None);
     }
 
     #[test]

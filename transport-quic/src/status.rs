@@ -1,5 +1,6 @@
 //! What a transport tells about its links. Figures and words only.
 
+use crate::refusal::PeerRejection;
 use multiraft::NodeId;
 use std::fmt;
 use std::time::Duration;
@@ -23,6 +24,16 @@ pub enum LinkState {
         /// How.
         reason: String,
     },
+}
+
+impl LinkState {
+    /// Returns the peer's rejection if the link is down because the peer closed or refused it.
+    pub fn peer_rejection(&self) -> Option<PeerRejection<'_>> {
+        match self {
+            LinkState::Down { reason } => PeerRejection::parse(reason),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for LinkState {

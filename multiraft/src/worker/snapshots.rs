@@ -123,7 +123,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let found = self.groups.get_mut(&group);
         let has_state = found.as_ref().is_some_and(|found| found.stateless.is_none());
         if self.allowance.is_short() && !(has_state && self.storage.checks_snapshot_space()) {
-            return Err("disk space is short".to_owned());
+            return Err(crate::snapshot::SnapshotFailure::NO_SPACE.to_owned());
         }
         let found = found.ok_or_else(|| format!("no replica of {group} lives here"))?;
         let home = found.replica().membership().nodes.get(&from);

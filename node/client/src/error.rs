@@ -3,6 +3,9 @@
 use crate::protocol::{Malformed, Reason, UNSUPPORTED};
 use thiserror::Error;
 
+/// The message with which a node of 0.1.0 rejects a request that it does not know.
+const UNSUPPORTED_BY_FIRST_RELEASE: &str = "not a message of protocol version 1";
+
 /// Why a call brought no answer.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Error {
@@ -47,7 +50,7 @@ impl Error {
         let Error::BadRequest(why) = self else {
             return false;
         };
-        why.starts_with(UNSUPPORTED) || *why == Malformed::Garbage.to_string()
+        why.starts_with(UNSUPPORTED) || why == UNSUPPORTED_BY_FIRST_RELEASE
     }
 }
 
@@ -90,3 +93,54 @@ impl From<Incomplete> for Error {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{}", .0.iter().map(|(at, why)| format!("{at}: {why}")).collect::<Vec<_>>().join("; "))]
 pub struct ConnectError(pub Vec<(String, String)>);
+
+/// The kind of problem that prevented a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConnectCause {
+    /// A node answered, but it rejected the client's certificate, or the client rejected the node's.
+    Certificate,
+    /// No node answered, or the connection failed for another reason.
+    Other,
+}
+
+impl ConnectError {
+    /// Returns [`ConnectCause::Certificate`] if a certificate was the problem at any endpoint.
+    pub fn cause(&self) -> ConnectCause {
+        // QUIC reports a failed handshake with the message of the TLS library on the side that failed it.
+        match self.0.iter().any(|(_, message)| message.contains("certificate")) {
+            true => ConnectCause::Certificate,
+            false => ConnectCause::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients of 0.1.1 match both messages, and nodes of 0.1.0 and 0.1.1 send them.
+    #[test]
+    fn the_messages_for_an_unknown_request_never_change() {
+        let released = "the node does not know this request and did nothing: upgrade the node";
+        assert_eq!(UNSUPPORTED, released);
+        assert_eq!(Malformed::Garbage.to_string(), UNSUPPORTED_BY_FIRST_RELEASE);
+        for message in [released, UNSUPPORTED_BY_FIRST_RELEASE] {
+            assert!(Error::BadRequest(message.to_owned()).is_unsupported());
+        }
+        assert!(!Error::BadRequest("the key is empty".to_owned()).is_unsupported());
+    }
+
+    #[test]
+    fn the_certificate_errors_of_rustls_are_recognized() {
+        let cause = |message: String| ConnectError(vec![("certificates:1".to_owned(), message)]).cause();
+        let errors = [
+            rustls::CertificateError::UnknownIssuer.into(),
+            rustls::Error::NoCertificatesPresented,
+        ];
+        for error in errors {
+            assert_eq!(cause(error.to_string()), ConnectCause::Certificate);
+        }
+        assert_eq!(cause("no answer within 3s".to_owned()), ConnectCause::Other);
+    }
+}

@@ -36,7 +36,7 @@ mod tls;
 mod via;
 
 pub use client::{Client, ClientOptions, Condition, Found, Page, Swapped, Write};
-pub use error::{ConnectError, Error, Incomplete};
+pub use error::{ConnectCause, ConnectError, Error, Incomplete};
 pub use expiry::Ttl;
 pub use pool::Pool;
 pub use protocol::{

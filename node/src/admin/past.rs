@@ -141,8 +141,8 @@ impl Overview {
             let this = self.clone();
             let look = move || {
                 let disk = rustix::fs::statvfs(&this.options.data_dir);
-                let checks = this.health.report(Kind::Ready).text;
-                let failed = checks.lines().filter(|line| line.starts_with("[-]data"));
+                let failures = this.health.report(Kind::Ready).failures;
+                let failed = failures.iter().filter(|(name, _)| *name == "data");
                 let mut past = this.past();
                 // Without what is reserved for others, so that it is as full as `df` says.
                 let blocks = |disk: &StatVfs| {
@@ -153,7 +153,9 @@ impl Overview {
                 past.disk_bytes = disk.map_or(0, |disk| blocks(&disk).saturating_mul(disk.f_frsize));
                 let before = std::mem::replace(
                     &mut past.failed_checks,
-                    failed.map(|line| line.replace("[-]", "")).collect(),
+                    failed
+                        .map(|(name, why)| format!("{name} failed: {why}"))
+                        .collect(),
                 );
                 let new = past.failed_checks.iter().filter(|check| !before.contains(check));
                 new.for_each(|check| tracing::error!(node = this.node.0, "{check}"));

@@ -2,9 +2,9 @@
 //! leads have come.
 
 use super::Overview;
-use crate::cluster::fitness::described;
 use crate::cluster::{ANSWER_TIMEOUT, gossip, live_peers};
 use crate::health::{Impairment, LedRanges, NodeReport, Progress, legacy};
+use crate::meta::fault::described;
 use multiraft::{GroupId, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! How a node does, in the figures that are asked for in an incident: a row of `flotilla node stats`, and of the page.
 
 use super::Overview;
-use crate::cluster::fitness::described;
 use crate::health::{Counts, Verdict};
+use crate::meta::fault::described;
 use crate::metrics::tally::Tally;
 use crate::start::memory;
 use multiraft::GroupId;

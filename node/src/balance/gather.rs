@@ -97,7 +97,7 @@ impl Gatherer {
         Node {
             state: record.state,
             health,
-            unfit: fitness::described(unfit),
+            unfit: crate::meta::fault::described(unfit),
             labels: record.member.labels,
         }
     }

@@ -1,6 +1,6 @@
 //! What is known when it is decided where replicas and leaders belong. Plain data; field order is the format in which it is sent.
 
-use crate::cluster::fitness::{Fault, described};
+use crate::meta::fault::{self, Fault};
 use crate::meta::{NodeState, Operation, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ pub struct Node {
 impl Node {
     /// Returns `true` if its disk is nearly full, so that it takes no new replica.
     pub(super) fn is_full(&self) -> bool {
-        self.unfit.contains(&described(Fault::FullDisk as u8))
+        fault::parse(&self.unfit).any(|fault| fault == Fault::FullDisk)
     }
 }
 

@@ -121,7 +121,7 @@ mod tests {
     use super::super::orders::tests::{cluster, put_down};
     use super::*;
     use crate::balance::orders::{Order, Wish, weigh};
-    use crate::cluster::fitness::{Fault, described};
+    use crate::meta::fault::{Fault, described};
 
     fn text(picture: &Picture) -> String {
         let verdict = verdict(picture);

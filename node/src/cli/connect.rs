@@ -5,7 +5,7 @@ use super::profile::{DEV_DIRECTORY, Profile};
 use crate::exit::{Code, Failure};
 use crate::options::values;
 use clap::Args;
-use flotilla_client::{Client, ClientOptions, ConnectError, Error, NodeRow, Pool, Reason, Tls};
+use flotilla_client::{Client, ClientOptions, ConnectCause, ConnectError, Error, NodeRow, Pool, Reason, Tls};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,13 +96,13 @@ pub(super) async fn connect_pool(options: ClientOptions, count: usize) -> Result
 
 fn cannot_connect(error: &ConnectError) -> Failure {
     let message = format!("cannot connect: {error}");
-    let hint = advice(&message);
+    let hint = advice(error.cause());
     Failure::new(Code::CannotConnect, message).hint(hint)
 }
 
 /// Some node answers when the handshake fails: then it is not the address that is wrong.
-fn advice(message: &str) -> &'static str {
-    if message.contains("peer certificate") {
+fn advice(cause: ConnectCause) -> &'static str {
+    if cause == ConnectCause::Certificate {
         "one side refuses the other's certificate: --ca, --cert and --key must be of the node's cluster, not expired"
     } else {
         "is a node running there? `flotilla dev` starts a cluster; --endpoints names another"
@@ -156,11 +156,11 @@ pub(super) fn failure(error: Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::advice;
+    use super::*;
 
     #[test]
     fn wrong_certificates_are_not_taken_for_a_wrong_address() {
-        assert!(advice("a:1: invalid peer certificate: UnknownIssuer").contains("--ca"));
-        assert!(advice("a:1: no answer within 3s").contains("--endpoints"));
+        assert!(advice(ConnectCause::Certificate).contains("--ca"));
+        assert!(advice(ConnectCause::Other).contains("--endpoints"));
     }
 }

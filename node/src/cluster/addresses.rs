@@ -2,7 +2,7 @@
 //! for many nodes (a headless service, round-robin DNS), and its addresses change, so callers resolve it for every attempt.
 
 use dns_lookup::LookupErrorKind;
-use flotilla_client::{Client, ClientOptions, Tls};
+use flotilla_client::{Client, ClientOptions, ConnectCause, Tls};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -31,12 +31,31 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// The reason why a request to an endpoint got no answer.
+#[derive(Debug)]
+pub(super) struct NoAnswer {
+    pub(super) cause: ConnectCause,
+    pub(super) message: String,
+}
+
+impl From<String> for NoAnswer {
+    fn from(message: String) -> NoAnswer {
+        NoAnswer {
+            cause: ConnectCause::Other,
+            message,
+        }
+    }
+}
+
 impl Endpoint {
     /// Connects to the node at this address as a client. The error is a text without the address.
-    pub(super) async fn connect(&self, tls: &Tls) -> Result<Client, String> {
+    pub(super) async fn connect(&self, tls: &Tls) -> Result<Client, NoAnswer> {
         let address = self.address.to_string();
         let connected = Client::connect(ClientOptions::new([&address], tls.clone())).await;
-        connected.map_err(|error| error.to_string().replacen(&format!("{address}: "), "", 1))
+        connected.map_err(|error| NoAnswer {
+            cause: error.cause(),
+            message: error.to_string().replacen(&format!("{address}: "), "", 1),
+        })
     }
 
     /// Returns `true` if the network reports that nothing listens at this address. A node that is slow, cut off or

@@ -8,9 +8,10 @@
 
 use crate::apply::Expiries;
 use crate::cluster::cluster_file::ClusterFile;
-use crate::cluster::fitness::{Fault, Fitness};
+use crate::cluster::fitness::Fitness;
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::live_peers;
+use crate::meta::fault::Fault;
 use crate::metrics::Metrics;
 use crate::pace::confirmation::{Confidence, Confirmation, Evidence};
 use crate::pace::shown_ahead;

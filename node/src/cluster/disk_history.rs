@@ -11,7 +11,7 @@
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use transport_quic::MUST_END;
+use transport_quic::{MUST_END, PeerRejection};
 
 /// How many a node remembers and tells.
 pub(crate) const STARTS_MAX: usize = 8;
@@ -19,8 +19,39 @@ pub(crate) const STARTS_MAX: usize = 8;
 /// Where a node of an older version does not say how long its log is: no record is newer.
 pub(crate) const NOT_TOLD: u64 = (1 << 53) - 1;
 
-/// What is said of a node whose disk is not the one that is known.
-pub(crate) const OTHER_FILE: &str = "is known with another node file";
+/// The phrase that rejects a node whose state file is not the one that the cluster knows. Nodes of 0.1.1
+/// search for it, so it must not change.
+const OTHER_FILE: &str = "is known with another node file";
+
+/// The reason why another node rejected this one, as far as it decides what this node does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rejection {
+    /// This node's disk is a copy or was rolled back, so the process must exit.
+    RolledBack,
+    /// The cluster knows this node with a different state file.
+    OtherFile,
+    /// The reason requires no special handling.
+    Other,
+}
+
+impl Rejection {
+    /// Parses the explanation that another node sent.
+    pub(crate) fn parse(explanation: &str) -> Rejection {
+        match explanation.contains(OTHER_FILE) {
+            true => Rejection::OtherFile,
+            false => Rejection::Other,
+        }
+    }
+
+    /// Classifies the rejection of a link, and returns it with the peer's explanation.
+    pub(crate) fn of_link(rejection: PeerRejection<'_>) -> Option<(Rejection, &str)> {
+        match rejection {
+            PeerRejection::Fatal(explanation) => Some((Rejection::RolledBack, explanation)),
+            PeerRejection::Other(explanation) => Some((Rejection::parse(explanation), explanation)),
+            _ => None,
+        }
+    }
+}
 
 /// A number of a process that every program can read and write as JSON.
 pub(crate) fn short(number: u64) -> u64 {
@@ -95,6 +126,24 @@ pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Nodes of 0.1.1 send these phrases, and search for them in the messages of newer nodes.
+    #[test]
+    fn the_phrases_that_other_releases_match_never_change() {
+        let old = "node 3 is known with another node file: a disk that was lost or emptied comes back";
+        assert_eq!(Rejection::parse(old), Rejection::OtherFile);
+        assert_eq!(Rejection::parse("node 3 is not a member"), Rejection::Other);
+        assert!(
+            Wrong::File
+                .to_string()
+                .contains("is known with another node file")
+        );
+        assert!(
+            Wrong::Forgot(String::new())
+                .to_string()
+                .contains("this process must end")
+        );
+    }
 
     fn start(incarnation: u64, process: u64, record: u64) -> Start {
         Start {

@@ -1,25 +1,10 @@
 //! Whether a node should lead ranges, as far as it knows itself. One that should not lets others lead (`ranges/step_aside.rs`) and says
 //! so in its heartbeats, so that none who is no better takes over.
 
+use crate::meta::fault::Fault;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
-
-/// Why a node should lead nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Fault {
-    /// Its disk is nearly full: it refuses writes.
-    FullDisk = 1,
-    /// Its log writes take long.
-    SlowDisk = 2,
-    /// Its wall clock is far from those of most others.
-    Clock = 4,
-    /// Its process is about to end.
-    Stopping = 8,
-    /// Its log or its memtables are full, and no checkpoint ends: it refuses writes.
-    Backlog = 16,
-}
 
 /// How one node does. All clones of the `Arc` around it are one.
 #[derive(Debug, Default)]
@@ -31,7 +16,7 @@ pub(crate) struct Fitness {
 /// The same, as it is sent. Fields are only ever appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Condition {
-    /// See [`described`]; 0: it may lead.
+    /// The bits of the node's [`Fault`]s. The node may lead ranges if this is 0.
     pub(crate) faults: u8,
     /// How long a write of its log takes lately, in microseconds; 0: there was none.
     pub(crate) log_write_us: u32,
@@ -70,22 +55,10 @@ impl Fitness {
     }
 }
 
-/// What is wrong, in words; empty: nothing.
-pub(crate) fn described(faults: u8) -> String {
-    let words = [
-        (Fault::FullDisk, "its disk is nearly full"),
-        (Fault::SlowDisk, "its disk is slow"),
-        (Fault::Clock, "its clock is wrong"),
-        (Fault::Stopping, "it is stopping"),
-        (Fault::Backlog, "its checkpoints fall behind the writes"),
-    ];
-    let told = words.iter().filter(|(fault, _)| faults & *fault as u8 != 0);
-    told.map(|(_, words)| *words).collect::<Vec<_>>().join(", ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::meta::fault::described;
 
     #[test]
     fn a_disk_is_too_slow_only_if_its_writes_stay_above_the_limit() {

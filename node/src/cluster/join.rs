@@ -1,18 +1,18 @@
 //! How a node joins a cluster: what it says, what it hears, and the node that receives it. Whether it may is the meta
 //! group's to decide.
 
-use crate::cluster::addresses::{Endpoint, Unresolved, addresses_of, resolve};
+use crate::cluster::addresses::{Endpoint, NoAnswer, Unresolved, addresses_of, resolve};
 use crate::cluster::admission::RULES;
 use crate::cluster::advertise::{Advertised, Occupant};
 use crate::cluster::cluster_file::ClusterFile;
-use crate::cluster::disk_history::OTHER_FILE;
+use crate::cluster::disk_history::Rejection;
 use crate::exit::{Code, Failure};
 use crate::meta::encoding::Described;
 use crate::meta::{Failed, Member, MetaClient, NodeRecord, Refused};
 use crate::options::NodeOptions;
 use bytes::Bytes;
-use flotilla_client::Tls;
 use flotilla_client::protocol::Status;
+use flotilla_client::{ConnectCause, Tls};
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -221,13 +221,13 @@ impl Joins {
         endpoint: &Endpoint,
         newcomer: &Newcomer,
         own: Occupant,
-    ) -> Result<Reception, String> {
+    ) -> Result<Reception, NoAnswer> {
         let client = endpoint.connect(&self.tls).await?;
         if own != Occupant::Own
             && let Ok(members) = client.nodes().await
             && let Some(conflict) = self.advertised.conflict(&members, own).await
         {
-            return Err(conflict);
+            return Err(conflict.into());
         }
         let answer = client
             .join(&newcomer.encode())
@@ -242,7 +242,7 @@ impl Joins {
     /// Returns the error for a node that the cluster refuses for the reason `why`.
     fn refused(&self, why: &str) -> Failure {
         let message = format!("the cluster does not take this node in: {why}");
-        if !why.contains(OTHER_FILE) {
+        if Rejection::parse(why) != Rejection::OtherFile {
             return Failure::new(Code::Identity, message);
         }
         let (node, directory) = (self.advertised.node.0, self.data_dir.display());
@@ -294,6 +294,7 @@ pub(crate) async fn join(
         let own = joins.advertised.check(&joins.tls).await?;
         let (endpoints, unresolved) = joins.endpoints().await;
         let mut reasons: Vec<String> = unresolved.iter().map(Unresolved::to_string).collect();
+        let mut certificate_errors = 0;
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
             let (joins, newcomer) = (joins.clone(), newcomer.clone());
@@ -303,12 +304,15 @@ pub(crate) async fn join(
             match reception {
                 Ok(Reception::Welcome(welcome)) => return cluster_file.join(&welcome),
                 Ok(Reception::Refused(why)) => return Err(joins.refused(&why)),
-                Ok(Reception::Later(why)) | Err(why) => reasons.push(format!("{endpoint}: {why}")),
+                Ok(Reception::Later(why)) => reasons.push(format!("{endpoint}: {why}")),
+                Err(NoAnswer { cause, message }) => {
+                    certificate_errors += usize::from(cause == ConnectCause::Certificate);
+                    reasons.push(format!("{endpoint}: {message}"));
+                }
             }
         }
         reasons.sort();
-        let is_distrusted = |reason: &String| reason.contains("certificate");
-        if !reasons.is_empty() && reasons.iter().all(is_distrusted) {
+        if certificate_errors > 0 && certificate_errors == reasons.len() {
             let message = format!("cannot join: {}", reasons.join("; "));
             return Err(Failure::new(Code::Configuration, message)
                 .hint("the certificate must come from the CA of the cluster to join: `flotilla cert node` beside its ca.key"));

@@ -6,7 +6,7 @@
 use super::facts::{Impairment, LedRanges, NodeReport, ReplicaState, Replicas};
 use crate::admin::inquiry::{Told, Used};
 use crate::admin::stats::Stats;
-use crate::cluster::fitness::{Fault, described};
+use crate::meta::fault::{self, Fault};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this many seconds, an older leader has sampled a follower that has started.
@@ -69,7 +69,7 @@ pub(crate) fn report(
     }
 }
 
-/// Returns the impairment that is among a node's faults, given in the words of [`described`].
+/// Returns the impairment that is among a node's faults, given in the words of [`fault::described`].
 pub(crate) fn impairment(unfit: &str) -> Option<Impairment> {
     let known = [
         (Fault::FullDisk, Impairment::FullDisk),
@@ -78,6 +78,6 @@ pub(crate) fn impairment(unfit: &str) -> Option<Impairment> {
     ];
     let mut found = known
         .into_iter()
-        .filter(|(fault, _)| unfit.contains(&described(*fault as u8)));
+        .filter(|(fault, _)| fault::parse(unfit).any(|present| present == *fault));
     found.next().map(|(_, impairment)| impairment)
 }

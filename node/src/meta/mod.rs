@@ -21,6 +21,7 @@ pub mod condition;
 mod due;
 pub mod encoding;
 mod evaluate;
+pub mod fault;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub mod ids;

@@ -226,6 +226,7 @@ pub struct Operation {
 
 impl Operation {
     /// The start of the step of an operation whose new replica does not fit on its node. The node's ID follows.
+    /// The step is stored as text, and other nodes match this prefix, so it must not change.
     pub(crate) const AWAITS_SPACE: &str = "waiting for disk space on node";
 
     /// Returns a sentence for commands that wait, if the operation is waiting for disk space.

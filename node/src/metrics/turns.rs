@@ -1,8 +1,9 @@
 //! What workers count, kept after each turn by the thread that took it, until a scrape asks for the sums.
 
 use super::{Raft, raise};
-use crate::ranges::space_rejections::{SpaceRejections, is_for_space};
+use crate::ranges::space_rejections::SpaceRejections;
 use crate::view::View;
+use multiraft::SnapshotFailure;
 use multiraft::host::Observer;
 use multiraft::{Counters, GroupId, LeadershipChange, Refusals, ReplicaId, Term, Turn};
 use prometheus::Histogram;
@@ -110,9 +111,7 @@ impl Turns {
     }
 
     fn note_failed_snapshot(&self, group: GroupId, peer: ReplicaId, why: &str) {
-        if why.starts_with("not sent") {
-            tracing::debug!(%group, %peer, why, "a snapshot is sent later");
-        } else if !is_for_space(why) {
+        if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
             tracing::warn!(%group, %peer, why, "a snapshot did not get to its replica; another one will be sent");
         } else if let Some(waiting) = self.space_rejections.record(group, peer, Instant::now()) {
             let range = self.view.of(group);

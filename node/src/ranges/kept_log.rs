@@ -8,8 +8,8 @@
 //! range has shrunk, the leader truncates the log, and the follower gets a snapshot that is smaller than its own state.
 
 use crate::apply::Loads;
-use crate::cluster::fitness::Fault;
 use crate::cluster::heartbeats::{Heard, Heartbeats};
+use crate::meta::fault::Fault;
 use crate::ranges::replicas::STATUS_TIMEOUT;
 use crate::view::View;
 use multiraft::host::Rafts;

@@ -1,10 +1,10 @@
 //! What `replicate.rs` needs of its own node: the replicas here, links, and time. The simulator plays them.
 
 use crate::apply::Loads;
-use crate::cluster::fitness::Fault;
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
 use crate::cluster::{gossip, live_peers};
+use crate::meta::fault::Fault;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::space_rejections::SpaceRejections;
 use multiraft::host::{Failure, Rafts};

@@ -3,7 +3,7 @@
 //! the meta group it tries again, and everything else goes on.
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
-use crate::cluster::disk_history;
+use crate::cluster::disk_history::Rejection;
 use crate::cluster::gossip;
 use crate::cluster::live_peers;
 use crate::cluster::recovery;
@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use store_redb::ExitReason;
 use tokio::sync::{Notify, watch};
-use transport_quic::{By, LinkState, LinkStats, MUST_END, Refusal, Transport};
+use transport_quic::{By, LinkState, LinkStats, Refusal, Transport};
 
 /// How often to ask for news of the fleet, and after what time to try again what failed.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -91,7 +91,7 @@ impl MetaSync {
         loop {
             let links = self.transport.upgrade().map(|transport| transport.links());
             let links = links.unwrap_or_default();
-            if let Some(why) = reasons(&links).find(|why| by_peer(why) && why.contains(MUST_END)) {
+            if let Some(why) = rejection(&links, Rejection::RolledBack) {
                 leave(self.member.node, why);
             }
             self.heed_other_file(&links);
@@ -182,7 +182,7 @@ impl MetaSync {
             .iter()
             .any(|link| matches!(link.state, LinkState::Up { .. }));
         let is_beginning = self.is_new && self.began.elapsed() < RIVALS_CALL;
-        let told = reasons(links).find(|why| by_peer(why) && why.contains(disk_history::OTHER_FILE));
+        let told = rejection(links, Rejection::OtherFile);
         if let Some(why) = told.filter(|_| !is_linked || is_beginning) {
             let why = &match self.is_new {
                 true => format!(
@@ -211,8 +211,8 @@ impl MetaSync {
             .refusals
             .count(By::OtherSide, Refusal::NotAdmitted);
         if refused > 0 && !is_linked {
-            let told = reasons(&links).find(|why| by_peer(why));
-            leave(self.member.node, told.unwrap_or("see the log of the other nodes"));
+            let why = rejections(&links).next().map(|(_, explanation)| explanation);
+            leave(self.member.node, why.unwrap_or("see the log of the other nodes"));
         }
     }
 
@@ -368,17 +368,16 @@ impl MetaSync {
     }
 }
 
-/// Why there is no link, where there is none.
-fn reasons(links: &[LinkStats]) -> impl Iterator<Item = &str> {
-    links.iter().filter_map(|link| match &link.state {
-        LinkState::Down { reason } => Some(reason.as_str()),
-        _ => None,
-    })
+/// Returns the rejections of this node by its peers, each with the peer's explanation.
+fn rejections(links: &[LinkStats]) -> impl Iterator<Item = (Rejection, &str)> {
+    links
+        .iter()
+        .filter_map(|link| Rejection::of_link(link.state.peer_rejection()?))
 }
 
-/// What this node refused ends there, not here.
-fn by_peer(reason: &str) -> bool {
-    reason.starts_with("closed by the peer") || reason.starts_with("refused by the other side")
+/// Returns the explanation of a peer that rejected this node for the reason `wanted`.
+fn rejection(links: &[LinkStats], wanted: Rejection) -> Option<&str> {
+    rejections(links).find_map(|(rejection, explanation)| (rejection == wanted).then_some(explanation))
 }
 
 /// Another file holds this node's id, or this file another node's: whatever it says makes others believe what is not so.

@@ -21,14 +21,6 @@ struct State {
     warned: Option<Instant>,
 }
 
-/// Returns `true` if `why`, the reason that a snapshot failed, says that the receiver lacks disk space.
-///
-/// Older nodes send one text for both too many snapshots and a short disk, so it does not count. If the disk is the
-/// cause, their heartbeats report that.
-pub(crate) fn is_for_space(why: &str) -> bool {
-    why.starts_with("refused") && why.contains("disk space") && !why.contains("too many snapshots")
-}
-
 impl SpaceRejections {
     /// Records a rejection. If a warning is due, returns the number of replicas that wait for space.
     pub(crate) fn record(&self, group: GroupId, replica: ReplicaId, now: Instant) -> Option<usize> {
@@ -66,14 +58,5 @@ mod tests {
         assert!(rejections.contains(group, ReplicaId(4), at(59)));
         assert!(!rejections.contains(group, ReplicaId(4), at(60)));
         assert_eq!(rejections.record(group, ReplicaId(6), at(60)), Some(2));
-    }
-
-    #[test]
-    fn only_a_receiver_that_names_its_disk_lacks_space() {
-        assert!(is_for_space("refused: not enough disk space for the snapshot"));
-        assert!(!is_for_space("cancelled: disk space is short"));
-        assert!(!is_for_space(
-            "refused: too many snapshots are being staged, or disk space is short"
-        ));
     }
 }

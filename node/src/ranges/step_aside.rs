@@ -1,8 +1,9 @@
 //! Lets other nodes lead while this one should not: its disk is nearly full or slow, its checkpoints fall behind, its clock is wrong,
 //! or an operator wants it to stop. It goes on following. What no other node can take over it leads on.
 
-use crate::cluster::fitness::{Condition, Fault, Fitness, described};
+use crate::cluster::fitness::{Condition, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
+use crate::meta::fault::{Fault, described};
 use crate::meta::{Fleet, NodeState};
 use crate::metrics::Metrics;
 use crate::metrics::turns::Turns;

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
-use store_redb::{Files, OpenError, Opened, Scrubbed, Store};
+use store_redb::{Files, OpenError, Opened, Scrubbed, Store, StoreFile};
 
 /// Where the node's state and log lie.
 pub(crate) fn files(data_dir: &Path, log_dir: Option<&Path>) -> Files {
@@ -77,13 +77,12 @@ fn failure(error: &OpenError, files: &Files, data_dir: &Path, log_dir: Option<&P
         75 => Code::Configuration,
         _ => Code::WriteFailed,
     };
-    let OpenError::Io { action, source } = error else {
+    let OpenError::Io { source, .. } = error else {
         let (state, log) = (files.state.display(), files.log.display());
         return Failure::new(code, error.to_string())
             .hint(format!("this node's state file is {state}, its log {log}"));
     };
-    let is_of_log = action.ends_with("log") || action.ends_with("log.new") || action.contains("the log");
-    match log_dir.filter(|_| is_of_log) {
+    match log_dir.filter(|_| error.file() == Some(StoreFile::Log)) {
         None => refused(data_dir, error.to_string(), source),
         Some(log_dir) => refused_log(log_dir, error.to_string(), source),
     }

@@ -1,0 +1,54 @@
+//! The conditions under which a node should not lead ranges.
+//!
+//! Heartbeats carry these faults as bits. A node's statistics carry them as text, which nodes of 0.1.1 search,
+//! so the text of an existing fault must not change.
+
+/// A reason why a node should not lead ranges. The value is the fault's bit in a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Fault {
+    /// The node's disk is nearly full, so it rejects writes.
+    FullDisk = 1,
+    /// Writes to the node's log are slow.
+    SlowDisk = 2,
+    /// The node's wall clock is far from the clocks of most other nodes.
+    Clock = 4,
+    /// The node's process is about to exit.
+    Stopping = 8,
+    /// The node rejects writes, because its log or its memtables are full and no checkpoint completes.
+    Backlog = 16,
+}
+
+const TEXTS: [(Fault, &str); 5] = [
+    (Fault::FullDisk, "its disk is nearly full"),
+    (Fault::SlowDisk, "its disk is slow"),
+    (Fault::Clock, "its clock is wrong"),
+    (Fault::Stopping, "it is stopping"),
+    (Fault::Backlog, "its checkpoints fall behind the writes"),
+];
+
+/// Returns the text for the fault bits `faults`. The text is empty if no bit is set.
+pub fn described(faults: u8) -> String {
+    let present = TEXTS.iter().filter(|(fault, _)| faults & *fault as u8 != 0);
+    present.map(|(_, text)| *text).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the faults in a text that [`described`] produced, on this node or on another one.
+pub fn parse(description: &str) -> impl Iterator<Item = Fault> {
+    let present = TEXTS.iter().filter(move |(_, text)| description.contains(text));
+    present.map(|(fault, _)| *fault)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_texts_that_other_releases_match_never_change() {
+        let all = "its disk is nearly full, its disk is slow, its clock is wrong, it is stopping, its \
+                   checkpoints fall behind the writes";
+        assert_eq!(described(u8::MAX), all);
+        assert_eq!(parse(all).count(), TEXTS.len());
+        assert!(parse("it is stopping").eq([Fault::Stopping]));
+    }
+}
