@@ -102,7 +102,7 @@ NONE = 'label_replace(0 * max(job:flotilla_targets:count), "alertname", "None fi
 alerts = table("Alerts", (
     "Alerts of this cluster that fire now, and how many of each. The only panel that needs prometheus/alerts.yml.",
     "any row but \"None fires\".",
-    "the section of that name in docs/runbooks.md.",
+    "the section of that name in docs/operating/runbooks.md.",
 ), {"severity": "Severity", "alertname": "Alert"}, {
     "Count": column(f"{FIRING} or on () {NONE}", custom__width=70),
 }, "Unknown: alerts.yml is not loaded, or nothing is scraped", "Severity", [

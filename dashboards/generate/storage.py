@@ -140,7 +140,7 @@ REJECTED = q.rate('flotilla_connections_refused_total{by="this_node"}')
 rejected = graph("Connections refused", (
     "QUIC connections of nodes and clients that a node did not take, by reason.",
     "anything but a few busy or timeout around a start.",
-    "docs/certificates.md, \"Refused connections\".",
+    "docs/operating/certificates.md, \"Refused connections\".",
 ), {"all": f"sum({REJECTED})", "{{reason}}": f"sum by (reason) ({REJECTED}) > 0"}, "ops", colours={"all": "text"})
 
 BOARD = board("storage", "Storage and network", "Why writes are slow or refused, how full everything is, and how the links are.", [

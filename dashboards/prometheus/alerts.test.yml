@@ -22,7 +22,7 @@ tests:
             exp_annotations:
               summary: "No node of flotilla answers Prometheus"
               description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
-              runbook_url: docs/runbooks.md#flotillaclusterdown
+              runbook_url: docs/operating/runbooks.md#flotillaclusterdown
       - {eval_time: 5m, alertname: FlotillaClusterDown}
 
   - name: all targets of one cluster are gone
@@ -39,7 +39,7 @@ tests:
             exp_annotations:
               summary: "No node of flotilla answers Prometheus"
               description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
-              runbook_url: docs/runbooks.md#flotillaclusterdown
+              runbook_url: docs/operating/runbooks.md#flotillaclusterdown
 
   - name: no job has flotilla in its name
     interval: 1m
@@ -53,7 +53,7 @@ tests:
             exp_annotations:
               summary: "No node of any Flotilla cluster answers Prometheus"
               description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
-              runbook_url: docs/runbooks.md#flotillaclusterdown
+              runbook_url: docs/operating/runbooks.md#flotillaclusterdown
 
   - name: a node is down, and is told of once; b only restarts
     interval: 1m
@@ -72,7 +72,7 @@ tests:
             exp_annotations:
               summary: "a does not answer Prometheus"
               description: "`flotilla status` says whether the other nodes reach it."
-              runbook_url: docs/runbooks.md#flotillanodedown
+              runbook_url: docs/operating/runbooks.md#flotillanodedown
       - {eval_time: 5m, alertname: FlotillaNodeDown}
 
   - name: a node is cut off, and what it says of ranges does not count
@@ -95,7 +95,7 @@ tests:
             exp_annotations:
               summary: "Nodes of flotilla miss a node that Prometheus does not find down"
               description: "It is cut off, or it is down and no target. `flotilla node ls` names it."
-              runbook_url: docs/runbooks.md#flotillanodedown
+              runbook_url: docs/operating/runbooks.md#flotillanodedown
       - {eval_time: 4m, alertname: FlotillaRangesDown}
       - {eval_time: 6m, alertname: FlotillaNodeDown}
 
@@ -116,7 +116,7 @@ tests:
             exp_annotations:
               summary: "Nodes of flotilla that run, and are no targets of Prometheus: 1"
               description: "No alert sees their disks, clocks or certificates."
-              runbook_url: docs/runbooks.md#flotillanodenotscraped
+              runbook_url: docs/operating/runbooks.md#flotillanodenotscraped
       - {eval_time: 13m, alertname: FlotillaNodeNotScraped}
 
   - name: a check fails
@@ -133,7 +133,7 @@ tests:
             exp_annotations:
               summary: "a fails the check data of /readyz"
               description: "That page of the node says why."
-              runbook_url: docs/runbooks.md#flotillanodenotready
+              runbook_url: docs/operating/runbooks.md#flotillanodenotready
       - {eval_time: 8m, alertname: FlotillaNodeNotReady}
 
   - name: a node restarts again and again
@@ -151,7 +151,7 @@ tests:
             exp_annotations:
               summary: "a started 3 times in half an hour"
               description: "The last lines of its log before each start say why it ended."
-              runbook_url: docs/runbooks.md#flotillarestartsoften
+              runbook_url: docs/operating/runbooks.md#flotillarestartsoften
       - {eval_time: 35m, alertname: FlotillaRestartsOften}
 
   - name: ranges are down, and each counts once
@@ -173,7 +173,7 @@ tests:
             exp_annotations:
               summary: "Ranges of flotilla without a leader or a majority: 4"
               description: "Their keys can be neither read nor written. `flotilla status` says which nodes they lack."
-              runbook_url: docs/runbooks.md#flotillarangesdown
+              runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - {eval_time: 4m, alertname: FlotillaRangesDown}
 
   - name: the meta group has no leader
@@ -190,7 +190,7 @@ tests:
             exp_annotations:
               summary: "The meta group of flotilla has no leader"
               description: "Nothing is repaired or moved, and no node can join. Other ranges serve without it."
-              runbook_url: docs/runbooks.md#flotillarangesdown
+              runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - {eval_time: 4m, alertname: FlotillaRangesDown}
 
   - name: ranges lack a replica; flotilla-2 has one node and lacks none
@@ -211,7 +211,7 @@ tests:
             exp_annotations:
               summary: "Ranges of flotilla that the loss of one more node would stop: 7"
               description: "Restart nothing. `flotilla status` says which nodes must not stop."
-              runbook_url: docs/runbooks.md#flotillamajorityatrisk
+              runbook_url: docs/operating/runbooks.md#flotillamajorityatrisk
       - {eval_time: 30m, alertname: FlotillaRangesShort}
       - eval_time: 31m
         alertname: FlotillaRangesShort
@@ -220,7 +220,7 @@ tests:
             exp_annotations:
               summary: "Ranges of flotilla that are short of replicas: 9"
               description: "`flotilla balance plan` says what keeps them from being repaired."
-              runbook_url: docs/runbooks.md#flotillarangesshort
+              runbook_url: docs/operating/runbooks.md#flotillarangesshort
       - {eval_time: 34m, alertname: FlotillaMajorityAtRisk}
       - {eval_time: 34m, alertname: FlotillaRangesShort}
 
@@ -243,7 +243,7 @@ tests:
             exp_annotations:
               summary: "Zones of flotilla whose loss would stop ranges: 1"
               description: "`flotilla status` names the zones and the ranges."
-              runbook_url: docs/runbooks.md#flotillazoneatrisk
+              runbook_url: docs/operating/runbooks.md#flotillazoneatrisk
       - {eval_time: 38m, alertname: FlotillaZoneAtRisk}
 
   - name: a problem without an alert of its own; flotilla-2 has a frozen range and one with a wrong clock
@@ -263,7 +263,7 @@ tests:
             exp_annotations:
               summary: "flotilla is not healthy"
               description: "The first lines of `flotilla status` say why."
-              runbook_url: docs/runbooks.md#flotillanothealthy
+              runbook_url: docs/operating/runbooks.md#flotillanothealthy
       - eval_time: 18m
         alertname: FlotillaRangesDown
         exp_alerts:
@@ -271,7 +271,7 @@ tests:
             exp_annotations:
               summary: "Ranges of flotilla-2 that stay frozen for a merge: 1"
               description: "Their keys can be neither read nor written. `flotilla status` names them."
-              runbook_url: docs/runbooks.md#flotillarangesdown
+              runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - eval_time: 18m
         alertname: FlotillaClockWrong
         exp_alerts:
@@ -279,7 +279,7 @@ tests:
             exp_annotations:
               summary: "Ranges of flotilla-2 whose own clock is wrong: 2"
               description: "Their keys expire at the wrong time. `flotilla status` names them."
-              runbook_url: docs/runbooks.md#flotillaclockwrong
+              runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - {eval_time: 23m, alertname: FlotillaNotHealthy}
 
   - name: elections do not end; flotilla-2 is restarted node by node, and flotilla-3 hands leaders over
@@ -301,7 +301,7 @@ tests:
             exp_annotations:
               summary: "Leaders of flotilla keep changing: 50 elections in five minutes"
               description: "Requests wait during each. Look for a bad link, a slow disk, or too little CPU."
-              runbook_url: docs/runbooks.md#flotillaelectionsdonotend
+              runbook_url: docs/operating/runbooks.md#flotillaelectionsdonotend
       - {eval_time: 32m, alertname: FlotillaElectionsDoNotEnd}
 
   - name: writes are refused among many reads; flotilla-2 has one bad minute and a client that errs
@@ -325,7 +325,7 @@ tests:
             exp_annotations:
               summary: "10% of writes to flotilla are refused or not answered"
               description: "`flotilla node stats` has the reasons."
-              runbook_url: docs/runbooks.md#flotillarequestsfail
+              runbook_url: docs/operating/runbooks.md#flotillarequestsfail
       - {eval_time: 12m, alertname: FlotillaRequestsFail}
 
   - name: requests are slow; c has none
@@ -349,7 +349,7 @@ tests:
             exp_annotations:
               summary: "One in a hundred writes at a takes 815.1ms or more"
               description: "`flotilla slow` says where the time goes."
-              runbook_url: docs/runbooks.md#flotillarequestsslow
+              runbook_url: docs/operating/runbooks.md#flotillarequestsslow
       - {eval_time: 24m, alertname: FlotillaRequestsSlow}
 
   - name: log writes are slow; those of c hang, and are not measured
@@ -375,12 +375,12 @@ tests:
             exp_annotations:
               summary: "The disk of a is slow to write the log, or hangs"
               description: "`flotilla node stats` shows it beside the others."
-              runbook_url: docs/runbooks.md#flotillalogwritesslow
+              runbook_url: docs/operating/runbooks.md#flotillalogwritesslow
           - exp_labels: {severity: warning, job: flotilla, instance: c}
             exp_annotations:
               summary: "The disk of c is slow to write the log, or hangs"
               description: "`flotilla node stats` shows it beside the others."
-              runbook_url: docs/runbooks.md#flotillalogwritesslow
+              runbook_url: docs/operating/runbooks.md#flotillalogwritesslow
       - {eval_time: 24m, alertname: FlotillaLogWritesSlow}
 
   - name: checkpoints fall behind, on c now and then; b had one burst
@@ -399,12 +399,12 @@ tests:
             exp_annotations:
               summary: "The checkpoints of a fall behind the writes"
               description: "Its log or its memtables are full, and writes wait or are refused."
-              runbook_url: docs/runbooks.md#flotillacheckpointsbehind
+              runbook_url: docs/operating/runbooks.md#flotillacheckpointsbehind
           - exp_labels: {severity: warning, job: flotilla, instance: c}
             exp_annotations:
               summary: "The checkpoints of c fall behind the writes"
               description: "Its log or its memtables are full, and writes wait or are refused."
-              runbook_url: docs/runbooks.md#flotillacheckpointsbehind
+              runbook_url: docs/operating/runbooks.md#flotillacheckpointsbehind
       - {eval_time: 20m, alertname: FlotillaCheckpointsBehind}
 
   - name: a is throttled for long; b had a burst, c is throttled a little
@@ -422,7 +422,7 @@ tests:
             exp_annotations:
               summary: "a has been delaying writes for 15 minutes"
               description: "Its checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
-              runbook_url: docs/runbooks.md#flotillawritesthrottled
+              runbook_url: docs/operating/runbooks.md#flotillawritesthrottled
       - {eval_time: 30m, alertname: FlotillaWritesThrottled}
 
   - name: a fills up, c is nearly full despite its free pages; b fills too slowly, e is mostly empty
@@ -450,12 +450,12 @@ tests:
             exp_annotations:
               summary: "The disk of a is nearly full, or will be within six hours"
               description: "Then its state may not grow. `flotilla node stats` shows what is free."
-              runbook_url: docs/runbooks.md#flotilladiskfillsup
+              runbook_url: docs/operating/runbooks.md#flotilladiskfillsup
           - exp_labels: {severity: warning, job: flotilla, instance: c}
             exp_annotations:
               summary: "The disk of c is nearly full, or will be within six hours"
               description: "Then its state may not grow. `flotilla node stats` shows what is free."
-              runbook_url: docs/runbooks.md#flotilladiskfillsup
+              runbook_url: docs/operating/runbooks.md#flotilladiskfillsup
       - {eval_time: 30m, alertname: FlotillaDiskFillsUp}
 
   - name: a disk is full; that of b was for a moment
@@ -472,7 +472,7 @@ tests:
             exp_annotations:
               summary: "The disk of a is full"
               description: "Its state may not grow. Restart no other node: writes need them all."
-              runbook_url: docs/runbooks.md#flotilladiskfull
+              runbook_url: docs/operating/runbooks.md#flotilladiskfull
       - {eval_time: 7m, alertname: FlotillaDiskFull}
 
   - name: the scrubber finds damage, on c before the first scrape
@@ -490,12 +490,12 @@ tests:
             exp_annotations:
               summary: "The scrubber of a found damage"
               description: "The node's log says what and where. If the node ended with code 71, do not start it again."
-              runbook_url: docs/runbooks.md#flotilladiskdamaged
+              runbook_url: docs/operating/runbooks.md#flotilladiskdamaged
           - exp_labels: {severity: critical, job: flotilla, instance: c}
             exp_annotations:
               summary: "The scrubber of c found damage"
               description: "The node's log says what and where. If the node ended with code 71, do not start it again."
-              runbook_url: docs/runbooks.md#flotilladiskdamaged
+              runbook_url: docs/operating/runbooks.md#flotilladiskdamaged
       - {eval_time: 70m, alertname: FlotillaDiskDamaged}
 
   - name: a replica is barred
@@ -512,7 +512,7 @@ tests:
             exp_annotations:
               summary: "Barred replicas on a: 1. Their state differed from that of most others, and they serve nothing"
               description: "`flotilla range check` names them."
-              runbook_url: docs/runbooks.md#flotillareplicabarred
+              runbook_url: docs/operating/runbooks.md#flotillareplicabarred
       - {eval_time: 4m, alertname: FlotillaReplicaBarred}
 
   - name: an audit ends unclear
@@ -529,7 +529,7 @@ tests:
             exp_annotations:
               summary: "Replicas of a range with one on a differ, and nobody knows which one is right"
               description: "`flotilla range check` names the range."
-              runbook_url: docs/runbooks.md#flotillareplicasdiffer
+              runbook_url: docs/operating/runbooks.md#flotillareplicasdiffer
       - {eval_time: 70m, alertname: FlotillaReplicasDiffer}
 
   - name: the clock of a is wrong, that of c drifts
@@ -550,7 +550,7 @@ tests:
             exp_annotations:
               summary: "The wall clock of a is far from those of most other nodes, which lead in its place"
               description: "`flotilla status` shows by how much."
-              runbook_url: docs/runbooks.md#flotillaclockwrong
+              runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - eval_time: 13m
         alertname: FlotillaClockWrong
         exp_alerts:
@@ -558,12 +558,12 @@ tests:
             exp_annotations:
               summary: "The wall clock of a is far from those of most other nodes, which lead in its place"
               description: "`flotilla status` shows by how much."
-              runbook_url: docs/runbooks.md#flotillaclockwrong
+              runbook_url: docs/operating/runbooks.md#flotillaclockwrong
           - exp_labels: {severity: warning, verdict: drifts, job: flotilla, instance: c}
             exp_annotations:
               summary: "The wall clock of c is 4s from the middle one"
               description: "`flotilla node stats` shows all clocks."
-              runbook_url: docs/runbooks.md#flotillaclockwrong
+              runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - {eval_time: 14m, alertname: FlotillaClockWrong}
 
   - name: a certificate has 31, 29 and 6 days left, and is renewed
@@ -580,7 +580,7 @@ tests:
             exp_annotations:
               summary: "The node certificate of a has less than 30 days left"
               description: "After its end the node is refused when it dials."
-              runbook_url: docs/runbooks.md#flotillacertificateends
+              runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - eval_time: 2m
         alertname: FlotillaCertificateEnds
         exp_alerts:
@@ -588,10 +588,10 @@ tests:
             exp_annotations:
               summary: "The node certificate of a has less than 30 days left"
               description: "After its end the node is refused when it dials."
-              runbook_url: docs/runbooks.md#flotillacertificateends
+              runbook_url: docs/operating/runbooks.md#flotillacertificateends
           - exp_labels: {severity: critical, job: flotilla, instance: a, certificate: node}
             exp_annotations:
               summary: "The node certificate of a has less than 7 days left"
               description: "After its end the node is refused when it dials."
-              runbook_url: docs/runbooks.md#flotillacertificateends
+              runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - {eval_time: 3m, alertname: FlotillaCertificateEnds}

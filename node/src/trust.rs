@@ -145,7 +145,7 @@ pub enum TrustError {
     /// Its extended key usage leaves out what it is needed for.
     #[error(
         "{path} may not be used by a {role}: its extended key usage lacks {usage}; a node's certificate needs serverAuth and \
-         clientAuth, a client's clientAuth (docs/certificates.md)"
+         clientAuth, a client's clientAuth (docs/operating/certificates.md)"
     )]
     Usage {
         /// The certificate file.

@@ -1,4 +1,4 @@
-//! The native protocol: what clients and nodes say to each other. `docs/native-protocol.md` has the bytes.
+//! The native protocol: what clients and nodes say to each other. `docs/reference/native-protocol.md` has the bytes.
 //!
 //! A client opens one bidirectional stream (ALPN `flotilla/1`). Both sides send frames: length of what
 //! follows in the frame, 8 + payload (u32, big endian), the client's number for the request (u64, big endian), payload.

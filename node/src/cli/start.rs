@@ -11,7 +11,7 @@ use std::path::PathBuf;
 /// Flags of `start`.
 #[derive(Debug, Args)]
 pub(super) struct StartArguments {
-    /// TOML file of options; see docs/config.md.
+    /// TOML file of options; see docs/reference/config.md.
     #[arg(long, env = "FLOTILLA_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub(super) struct DevArguments {
     /// Port for Redis clients of the first node; the next one has 1 more.
     #[arg(long, default_value_t = 6380, value_name = "PORT", value_parser = port())]
     resp_port: u16,
-    /// TOML file of options; those that name one node are ignored. See docs/config.md.
+    /// TOML file of options; those that name one node are ignored. See docs/reference/config.md.
     #[arg(long, env = "FLOTILLA_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]

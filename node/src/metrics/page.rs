@@ -1,4 +1,4 @@
-//! docs/metrics.md, written from what a node exports.
+//! docs/reference/metrics.md, written from what a node exports.
 
 use super::{Identity, Metrics};
 use std::collections::BTreeSet;
@@ -61,14 +61,14 @@ fn markdown() -> String {
 
 #[test]
 fn the_page_names_every_metric() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(path, markdown()).expect("docs can be written");
     }
-    let stored = std::fs::read_to_string(path).expect("docs/metrics.md exists");
+    let stored = std::fs::read_to_string(path).expect("docs/reference/metrics.md exists");
     assert_eq!(
         stored,
         markdown(),
-        "run with UPDATE_GOLDENFILES=1 and commit docs/metrics.md"
+        "run with UPDATE_GOLDENFILES=1 and commit docs/reference/metrics.md"
     );
 }

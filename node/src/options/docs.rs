@@ -1,4 +1,4 @@
-//! docs/config.md and docs/flotilla.toml, written from the table. Pure.
+//! docs/reference/config.md and docs/reference/flotilla.toml, written from the table. Pure.
 
 use super::{OptionSpec, TABLE};
 use std::fmt::Write as _;
@@ -39,7 +39,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("resp.password", "a long secret"),
 ];
 
-/// The text of docs/config.md.
+/// The text of docs/reference/config.md.
 pub fn markdown() -> String {
     TABLE.iter().fold(HEAD.to_string(), |mut text, spec| {
         section(&mut text, spec).expect("writing to a String cannot fail");
@@ -63,7 +63,7 @@ fn section(text: &mut String, spec: &OptionSpec) -> std::fmt::Result {
     }
 }
 
-/// The text of docs/flotilla.toml: a configuration file with every option.
+/// The text of docs/reference/flotilla.toml: a configuration file with every option.
 pub fn toml() -> String {
     TABLE.iter().fold(TOML_HEAD.to_string(), |mut text, spec| {
         line(&mut text, spec).expect("writing to a String cannot fail");

@@ -33,7 +33,9 @@ pub(crate) fn strangers(variables: impl Iterator<Item = (OsString, OsString)>) -
     unknown
         .map(|(name, _)| match meant(&name) {
             Some(near) => format!("{PREFIX}{name} has no effect: did you mean {near}?"),
-            None => format!("{PREFIX}{name} has no effect: docs/config.md has the variables of all options"),
+            None => format!(
+                "{PREFIX}{name} has no effect: docs/reference/config.md has the variables of all options"
+            ),
         })
         .collect()
 }
@@ -86,7 +88,7 @@ mod tests {
             let expected = format!("{wrong} has no effect: did you mean {right}?");
             assert_eq!(said(wrong, "x"), [expected]);
         }
-        assert!(said("FLOTILLA_COLOUR", "x")[0].contains("docs/config.md"));
+        assert!(said("FLOTILLA_COLOUR", "x")[0].contains("docs/reference/config.md"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The one table of options. Flags, environment, TOML file, `--help`, docs/config.md and docs/flotilla.toml are all read from it.
+//! The one table of options. Flags, environment, TOML file, `--help`, docs/reference/config.md and docs/reference/flotilla.toml are all read from it.
 
 use super::boundaries::RANGES_MAX;
 use super::values;
@@ -23,7 +23,7 @@ pub struct OptionSpec {
     pub form: &'static str,
     /// Default as the user would write it; empty: none, and `doc` says what that means.
     pub default: &'static str,
-    /// What it is for, with unit and consequences. docs/flotilla.toml shows the first sentence alone.
+    /// What it is for, with unit and consequences. docs/reference/flotilla.toml shows the first sentence alone.
     pub doc: &'static str,
     /// Who may set it.
     pub scope: Scope,
@@ -430,7 +430,7 @@ pub const TABLE: &[OptionSpec] = &[
         default: "true",
         doc: "Whether leaders answer reads without asking the others, while a majority has promised to follow nobody else. This \
               assumes that clocks run at the same speed to 1 in 10. Without it each read waits for a round trip to a majority \
-              (docs/guarantees.md).",
+              (docs/concepts/guarantees.md).",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.raft.lease = on),
     },

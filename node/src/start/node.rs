@@ -450,7 +450,7 @@ impl Core {
         let parts = worker_parts(&opened.store, opened.groups, &traces, id, watch);
         let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
         let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
-        // On the thread of the network, a request changes no thread: see docs/performance.md.
+        // On the thread of the network, a request changes no thread: see docs/reference/performance.md.
         let host = match workers {
             1 => Host::start_on(network.handle(), to, link, parts, &options, observer),
             _ => Host::start(to, link, parts, &options, observer),

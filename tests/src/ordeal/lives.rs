@@ -8,7 +8,7 @@ use redis::{Connection, RedisResult};
 use std::time::Duration;
 
 /// A value may be seen for so long after its time, or be gone so long before it: a range's time is late by a second when its
-/// leader changes, and goes wrong by one part in a hundred while clocks are (docs/guarantees.md).
+/// leader changes, and goes wrong by one part in a hundred while clocks are (docs/concepts/guarantees.md).
 pub(super) const MARGIN: Duration = Duration::from_secs(2);
 /// Times to live, in milliseconds.
 const TIMES: (u64, u64) = (500, 12_000);

@@ -145,7 +145,7 @@ fn a_ca_is_replaced_under_load_by_sighup_and_nobody_notices() {
     a_broken_file_changes_nothing(first, dir);
 }
 
-/// The three steps of docs/certificates.md: trust both, show the new ones, trust the new one alone.
+/// The three steps of docs/operating/certificates.md: trust both, show the new ones, trust the new one alone.
 fn replace_ca(cluster: &Cluster, dir: &Path, written: &AtomicU64) {
     let (old, new) = (dir.join("old"), dir.join("new"));
     std::fs::create_dir(&old).expect("a directory");
@@ -260,7 +260,7 @@ fn a_killed_node_that_starts_again_is_linked_at_once_because_its_peers_hear_of_t
 #[test]
 fn the_commands_for_an_own_ca_make_what_nodes_and_clients_take() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let page = include_str!("../../../docs/certificates.md");
+    let page = include_str!("../../../docs/operating/certificates.md");
     let section = page.split("\n## Your own CA\n").nth(1).expect("the section");
     let commands = section.split("```sh\n").nth(1).expect("its commands");
     let commands = commands.split("```").next().expect("their end");

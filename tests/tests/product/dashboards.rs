@@ -1,4 +1,4 @@
-//! Boards, alerts and runbooks (`dashboards/`, `docs/runbooks.md`): their form, and what they show of a real cluster in trouble.
+//! Boards, alerts and runbooks (`dashboards/`, `docs/operating/runbooks.md`): their form, and what they show of a real cluster in trouble.
 //! Needs Python, and Debian's `prometheus` and `prometheus-alertmanager`.
 
 mod commands;

@@ -8,7 +8,10 @@ use flotilla_client::protocol::{
 use std::fmt::Debug;
 
 fn page() -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/native-protocol.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/native-protocol.md"
+    );
     std::fs::read_to_string(path).expect("the page is there")
 }
 

@@ -133,7 +133,10 @@ fn the_commands_of_the_readme_and_the_guide_do_what_they_say() {
     let dev = start_dev(folder.path());
     let mut count = 0;
     let empty = tempfile::tempdir().expect("a temporary directory");
-    for (name, folder) in [("README.md", &folder), ("docs/quickstart.md", &empty)] {
+    for (name, folder) in [
+        ("README.md", &folder),
+        ("docs/getting-started/quickstart.md", &empty),
+    ] {
         let text = std::fs::read_to_string(root().join(name)).expect("there is such a page");
         for example in examples(&text) {
             run(&example, folder.path());

@@ -1,5 +1,5 @@
 //! Every command this gateway knows: arity, flags, where its keys are, what it does. The one source of arity errors,
-//! of COMMAND's replies and of docs/resp.md. The commands that tell what is in the table, COMMAND and ACL, are here too.
+//! of COMMAND's replies and of docs/reference/redis.md. The commands that tell what is in the table, COMMAND and ACL, are here too.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, wrong_arity};
 use super::node::RespCounters;

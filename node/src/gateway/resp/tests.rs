@@ -701,7 +701,7 @@ struct Exception {
     reason: String,
 }
 
-/// docs/resp.md as it should be.
+/// docs/reference/redis.md as it should be.
 fn documentation() -> String {
     let mut text = String::from(DOCUMENTATION_START);
     let mut groups: Vec<&str> = specs().map(|spec| spec.group).collect();
@@ -812,7 +812,7 @@ const DOCUMENTATION_DIFFERENCES: &str = "
 
 #[test]
 fn the_documentation_is_current() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/resp.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/redis.md");
     let expected = documentation();
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -821,6 +821,6 @@ fn the_documentation_is_current() {
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == expected,
-        "docs/resp.md is not current: run this test with UPDATE_GOLDENFILES=1"
+        "docs/reference/redis.md is not current: run this test with UPDATE_GOLDENFILES=1"
     );
 }

@@ -13,7 +13,7 @@ fn in_prose(text: &str) -> impl Iterator<Item = String> {
 
 /// Those that change nothing.
 fn read_only() -> BTreeSet<String> {
-    let (runbooks, readme) = (read("docs/runbooks.md"), read("dashboards/README.md"));
+    let (runbooks, readme) = (read("docs/operating/runbooks.md"), read("dashboards/README.md"));
     let blocks = runbooks
         .split("```sh\n")
         .skip(1)
@@ -73,7 +73,10 @@ pub(super) fn all_work(cluster: &Cluster, codes: &[i32]) {
 
 #[test]
 fn commands_that_the_texts_name_exist() {
-    let mut texts: Vec<String> = read("docs/runbooks.md").lines().map(str::to_owned).collect();
+    let mut texts: Vec<String> = read("docs/operating/runbooks.md")
+        .lines()
+        .map(str::to_owned)
+        .collect();
     texts.extend(
         read("dashboards/prometheus/alerts.yml")
             .lines()

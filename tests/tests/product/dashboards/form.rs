@@ -202,7 +202,7 @@ fn panels_that_the_fifteen_questions_name_exist() {
 
 #[test]
 fn panels_and_runbooks_that_descriptions_name_exist() {
-    let (boards, runbooks) = (BOARDS.map(board), read("docs/runbooks.md"));
+    let (boards, runbooks) = (BOARDS.map(board), read("docs/operating/runbooks.md"));
     let all = || boards.iter().flat_map(panels);
     let of_boards = boards
         .iter()

@@ -34,7 +34,10 @@ fn lacks(alerts: &str, tests: &str, runbooks: &str) -> Vec<String> {
         let name = rule.lines().next().expect("a name");
         names.insert(name);
         let description = rule.lines().find(|line| line.contains("description: "));
-        let link = format!("runbook_url: docs/runbooks.md#{}\n", name.to_lowercase());
+        let link = format!(
+            "runbook_url: docs/operating/runbooks.md#{}\n",
+            name.to_lowercase()
+        );
         let mut sections = runbooks.split("\n## ");
         let section = sections.find(|section| section.lines().next() == Some(name));
         let needs = [
@@ -66,7 +69,7 @@ fn each_alert_has_its_tests_and_its_runbook() {
     let alerts = read("dashboards/prometheus/alerts.yml");
     let (tests, runbooks) = (
         read("dashboards/prometheus/alerts.test.yml"),
-        read("docs/runbooks.md"),
+        read("docs/operating/runbooks.md"),
     );
     assert_eq!(lacks(&alerts, &tests, &runbooks), Vec::<String>::new());
     let new = format!("{alerts}- alert: FlotillaNew\n  description: New.\n");
@@ -109,14 +112,14 @@ fn leads_somewhere(from: &str, link: &str) -> bool {
 
 #[test]
 fn links_of_the_runbooks_lead_somewhere() {
-    for from in ["docs/runbooks.md", "dashboards/README.md"] {
+    for from in ["docs/operating/runbooks.md", "dashboards/README.md"] {
         let page = read(from);
         let links = page.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         let broken: Vec<&str> = links.filter(|link| !leads_somewhere(from, link)).collect();
         assert_eq!(broken, Vec::<&str>::new(), "{from}");
     }
     assert!(!leads_somewhere(
-        "docs/runbooks.md",
+        "docs/operating/runbooks.md",
         "operations.md#no-such-heading"
     ));
 }
