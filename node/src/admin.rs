@@ -2,12 +2,13 @@
 //! and receives nodes that join.
 
 mod heat;
+pub(crate) mod history;
 pub(crate) mod inquiry;
 mod leaders;
+pub(crate) mod legacy_report;
 pub(crate) mod monitor;
 pub(crate) mod orders;
 mod page;
-pub(crate) mod past;
 pub(crate) mod refresh;
 mod replica_row;
 mod report;
@@ -17,32 +18,33 @@ mod traffic;
 pub(crate) mod warnings;
 
 use crate::apply::{Audits, Load, Loads};
-use crate::audit::Verdict;
-use crate::balance::gather::Gatherer;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
-use crate::descriptor::RangeDescriptor;
 use crate::gateway::native::{Admin, Done, Ordered};
-use crate::health::{Health, Kind};
-use crate::meta::{Command, Failed, Fleet, Ids, Member, MetaClient, NodeState, Placement, Refused};
-use crate::metrics::Metrics;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::{Command, Failed, Fleet, Member, NodeState, Placement, Refused};
+use crate::meta_client::{Ids, MetaClient};
 use crate::options::NodeOptions;
+use crate::range_ops::audit::Verdict;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::split::{At, Order};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
-use crate::slow::SlowLog;
-use crate::top::Top;
+use crate::scheduler::gather::Gatherer;
+use crate::service::slow::SlowLog;
+use crate::service::top::Top;
+use crate::telemetry::checks::{Health, Kind};
+use crate::telemetry::metrics::Metrics;
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_client::protocol::{
     AuditRow, AuditVerdict, ClockRow, LoadRow, Malformed, NodeRow, RangeRow, Rejection, Response, RouteRow,
     Routes, SplitBy, SplitOrder, Status,
 };
+use history::Past;
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId};
-use past::Past;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};

@@ -2,16 +2,16 @@
 //! state. It adds to them what they do not know: which keys a group serves, and what the metrics and the expiry of keys
 //! (`ranges/upkeep.rs`) want to know.
 
-use crate::audit::Audit;
-use crate::descriptor::RangeDescriptor;
 use crate::kv::clock_repair::Repairs;
 use crate::kv::pending::PendingWrites;
 use crate::kv::{self, Outlook, Span};
-use crate::merge::steps::Frozen;
-use crate::merge::{self, is_merge};
-use crate::metrics::Metrics;
+use crate::meta::descriptor::RangeDescriptor;
 use crate::pace::{Pace, WallClock, shown_ahead};
-use crate::stages::WriteTrace;
+use crate::range_ops::audit::Audit;
+use crate::range_ops::merge::steps::Frozen;
+use crate::range_ops::merge::{self, is_merge};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::stages::WriteTrace;
 use crate::view::View;
 use batch::Batch;
 use bytes::Bytes;
@@ -370,7 +370,7 @@ impl StateMachine for Machine {
     }
 
     fn may_split(&self, command: &[u8]) -> bool {
-        crate::split::is_split(command)
+        crate::range_ops::split::is_split(command)
     }
 
     fn may_grow_slightly(&self, command: &[u8]) -> bool {

@@ -7,25 +7,28 @@
 //! Replicas that a range lacks are no matter of this room: the range's own leader adds them, without waiting for anybody.
 
 mod board;
-mod even;
+pub mod compose;
 pub mod explain;
 mod forecast;
-pub mod gather;
+pub mod health;
 mod lost;
 mod merge;
 pub mod orders;
 pub mod picture;
 pub mod plan;
+pub mod planner;
 pub(crate) mod redundancy;
-mod repair;
-pub mod scheduler;
+mod replica_count;
 mod score;
-mod words;
+pub mod steps;
+pub mod usage;
+pub mod words;
 
 pub use explain::{explain_node, explain_range};
 pub use forecast::forecast;
 pub use picture::{Health, Node, Picture, Range};
-pub use plan::{Blocked, Plan, plan, wanted};
+pub use plan::{Blocked, Plan, plan};
+pub use replica_count::wanted;
 
 #[cfg(test)]
 mod properties;

@@ -5,6 +5,9 @@
 //! ports, its configuration. Other errors are not for here. A bug asserts, and aborts the process. A request that cannot be
 //! served is answered with a refusal. Bytes from outside that do not decode close their connection.
 
+pub(crate) mod directory;
+
+use crate::balance::orders::{self, OrderError};
 use std::fmt;
 use std::io::{self, ErrorKind};
 
@@ -126,6 +129,20 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
+
+impl From<OrderError> for Failure {
+    fn from(OrderError { kind, message, hint }: OrderError) -> Failure {
+        let code = match kind {
+            orders::ErrorKind::Failed => Code::Failed,
+            orders::ErrorKind::Usage => Code::Usage,
+            orders::ErrorKind::NotFound => Code::NotFound,
+            orders::ErrorKind::Conflict => Code::Conflict,
+            orders::ErrorKind::NotHealthy => Code::NotHealthy,
+            orders::ErrorKind::TimedOut => Code::TimedOut,
+        };
+        Failure { code, message, hint }
+    }
+}
 
 #[cfg(test)]
 mod tests {

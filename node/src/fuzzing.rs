@@ -1,7 +1,6 @@
 //! The decoders of this crate as functions of bytes. Each says whether it took the bytes for what they should be,
 //! and panics when a promise is broken. For fuzzers, and for the tests that replay what they found.
 
-use crate::descriptor::RangeDescriptor;
 use crate::kv::answer::Page;
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::record::Record;
@@ -9,20 +8,21 @@ use crate::kv::{
     Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure, Lifetime,
     Look, Mark, Operation, Query, Scan, Slice, Span, Step, Watched, evaluate,
 };
+use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Queried, ReplicaId, Stamp};
 use std::collections::BTreeMap;
 
-pub use crate::audit::fuzzing::{audit, audit_seeds};
+pub use crate::balance::health::fuzzing::{health_facts, health_facts_seeds};
 pub use crate::gateway::resp::fuzzing::{resp, resp_seeds};
-pub use crate::health::fuzzing::{health_facts, health_facts_seeds};
 pub use crate::meta::fuzzing::{
     answer as meta_answer, answer_seeds as meta_answer_seeds, apply as meta_apply, command as meta_command,
     command_seeds as meta_command_seeds, query as meta_query, query_seeds as meta_query_seeds,
 };
 pub use crate::options::fuzzing::{config, config_seeds};
+pub use crate::range_ops::audit::fuzzing::{audit, audit_seeds};
+pub use crate::range_ops::split::fuzzing::{split, split_seeds};
 pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};
-pub use crate::split::fuzzing::{split, split_seeds};
 
 /// The decoders of the JSON files that `flotilla debug recover` reads. The private module of that command implements them.
 #[derive(Debug)]

@@ -3,33 +3,28 @@
 
 mod admin;
 pub mod apply;
-pub mod audit;
 pub mod balance;
 pub mod cli;
 mod cluster;
-pub mod descriptor;
-mod encoding;
 pub mod exit;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod gateway;
-pub mod health;
 pub mod kv;
-mod log;
-pub mod merge;
 pub mod meta;
-pub mod metrics;
+pub mod meta_client;
 pub mod options;
 pub mod pace;
+pub mod range_ops;
 pub mod ranges;
+mod rejection;
 pub mod requests;
+mod scheduler;
 pub mod service;
-pub mod slow;
-pub mod split;
-pub mod stages;
 pub mod start;
-pub mod top;
-pub mod trust;
+pub mod telemetry;
+mod time;
+pub mod tls;
 pub mod view;
 
 /// What the program was built from (`build.rs`).

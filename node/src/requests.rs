@@ -33,11 +33,11 @@ pub use forward::{Call, CallFailed, Done, Reply};
 
 use crate::kv::Failure;
 use crate::kv::answer::{failed, is_wrong_range};
-use crate::meta::command::FENCING_RULES;
-use crate::metrics::{Api, Code, Metrics, Op};
+use crate::kv::feature_level::FENCING_LEVEL;
+use crate::service::slow::SlowLog;
 use crate::service::{Kind, RangeRoute, Request, Service, Source, Target};
-use crate::slow::SlowLog;
-use crate::stages::WriteTrace;
+use crate::telemetry::metrics::{Api, Code, Metrics, Op};
+use crate::telemetry::stages::WriteTrace;
 use crate::view::{Routes, View};
 use bytes::Bytes;
 use fence::{Checker, Fence, Issuer, Tenure};
@@ -405,7 +405,7 @@ impl Shared {
         }
         let (group, kind) = (open.group, open.request.kind);
         // A relay only works when all nodes have the rules, even if this node has not learned that yet.
-        let is_fenced = kind == Kind::Write && (path.via.is_some() || self.allows(FENCING_RULES));
+        let is_fenced = kind == Kind::Write && (path.via.is_some() || self.allows(FENCING_LEVEL));
         let fence = is_fenced.then(|| self.fence(path, group));
         let is_inquiry = fence.is_some_and(|fence| fence.tenure == Tenure::UNKNOWN);
         open.attempt = Attempt {

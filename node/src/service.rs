@@ -1,6 +1,9 @@
 //! The seam between gateways and the cluster: a gateway hands over a request with a ticket and gets one outcome.
 //! Implemented by `requests::Requests` (routing, forwarding, retries) and, for gateway tests, by one in-memory group.
 
+pub mod slow;
+pub mod top;
+
 use bytes::Bytes;
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::net::SocketAddr;

@@ -3,7 +3,6 @@
 mod certificates;
 mod dev;
 pub(crate) mod disk;
-pub(crate) mod memory;
 mod node;
 mod open_files;
 mod ports;
@@ -22,9 +21,9 @@ pub use dev::{Cluster, run_dev};
 
 use crate::cluster::join::Joins;
 use crate::exit::{Code, Failure};
-use crate::log;
 use crate::options::{CertOptions, LogFormat, LogOptions, NodeOptions, StorageOptions, environment};
-use crate::trust::{self, Files};
+use crate::telemetry::{log, memory};
+use crate::tls::{self, Files};
 use multiraft::NodeId;
 use node::{Node, Plan};
 use ports::Listeners;
@@ -176,7 +175,7 @@ fn credentials(certs: &CertOptions, id: NodeId) -> Result<Credentials, Failure> 
         certificate: certs.cert.clone(),
         key: certs.key.clone(),
     };
-    trust::load_node_files(&certs.ca, &files, id)
+    tls::load_node_files(&certs.ca, &files, id)
         .map_err(|error| Failure::new(Code::Configuration, error.to_string()))
 }
 

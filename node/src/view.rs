@@ -15,12 +15,14 @@
 //! multiraft's `Homes` cannot decide this: it names a worker for every group, be it here or not, and hears of a birth after the turn.
 
 mod routes;
+pub(crate) mod space_rejections;
 mod stuck;
 
+pub use routes::MOVED_RANGES_MAX;
 pub use routes::Routes;
-pub use stuck::{FrozenRange, LONG_FREEZE, Stuck};
+pub use stuck::{FrozenRange, Stuck};
 
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use arc_swap::{ArcSwap, Guard};
 use dashmap::DashMap;
 use multiraft::{GroupId, LeadershipChange, NodeId, Term, Turn};

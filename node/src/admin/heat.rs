@@ -2,8 +2,8 @@
 //!
 //! What is kept names keys, not ranges, for ranges split and merge. It is shown in rows of the ranges of today.
 
-use crate::descriptor::RangeDescriptor;
-use crate::options::values::escape;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::service::slow::escape;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::VecDeque;

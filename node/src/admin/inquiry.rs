@@ -3,7 +3,7 @@
 
 use super::Overview;
 use crate::cluster::ANSWER_TIMEOUT;
-use crate::log;
+use crate::telemetry::log;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;

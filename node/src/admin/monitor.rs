@@ -1,9 +1,10 @@
 //! Keeps a recent verdict on the cluster's health for `/readyz`, the metrics and the page, which must answer without delay.
 
 use super::Overview;
-use crate::health::readiness::{Readiness, Stage};
-use crate::health::{Check, Facts, Kind, NodeReport, Service, Verdict, judge};
+use crate::balance::health::readiness::{Readiness, Stage};
+use crate::balance::health::{Facts, NodeReport, Service, Verdict, judge};
 use crate::meta::NodeState;
+use crate::telemetry::checks::{Check, Kind};
 use multiraft::GroupId;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 
 use super::Overview;
 use crate::balance::Picture;
-use crate::balance::orders::{Baseline, Channel, submit};
+use crate::balance::orders::{Baseline, Channel, OrderError, submit};
 use crate::exit::Failure;
 use crate::meta::{Answer, Command, Failed, Refused};
 use multiraft::Outcome;
@@ -43,36 +43,36 @@ impl OrderState {
     }
 }
 
-enum OrderError {
+enum SubmitError {
     Refused(Failure),
     Meta(Failed),
 }
 
-impl From<Failure> for OrderError {
-    fn from(failure: Failure) -> OrderError {
-        OrderError::Refused(failure)
+impl From<OrderError> for SubmitError {
+    fn from(error: OrderError) -> SubmitError {
+        SubmitError::Refused(error.into())
     }
 }
 
 struct NodeChannel(Arc<Overview>);
 
 impl Channel for NodeChannel {
-    type Error = OrderError;
+    type Error = SubmitError;
 
-    async fn picture(&self) -> Result<Picture, OrderError> {
+    async fn picture(&self) -> Result<Picture, SubmitError> {
         let (picture, verdict) = tokio::join!(self.0.gatherer.picture(), self.0.survey(Duration::ZERO, true));
         let facts = Some(Arc::new(verdict.facts.clone()));
         Ok(Picture {
             facts,
-            ..picture.map_err(OrderError::Meta)?
+            ..picture.map_err(SubmitError::Meta)?
         })
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, OrderError> {
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, SubmitError> {
         match self.0.meta.order(command).await {
             Ok(answer) => Ok(Some(answer)),
             Err(Failed::Outdated) => Ok(None),
-            Err(why) => Err(OrderError::Meta(why)),
+            Err(why) => Err(SubmitError::Meta(why)),
         }
     }
 }
@@ -87,16 +87,16 @@ impl Overview {
         let refused = |why: String| Outcome::Answered(Answer::Refused(Refused::Unfit(why)).encode());
         match NodeChannel(self).order(client, &command).await {
             Ok(answer) => Outcome::Answered(answer.encode()),
-            Err(OrderError::Refused(failure)) => refused(failure.to_string()),
-            Err(OrderError::Meta(Failed::Unavailable(refusal))) => Outcome::Refused(refusal),
-            Err(OrderError::Meta(Failed::Unknown | Failed::NotUnderstood)) => Outcome::Unknown,
-            Err(OrderError::Meta(why)) => refused(why.to_string()),
+            Err(SubmitError::Refused(failure)) => refused(failure.to_string()),
+            Err(SubmitError::Meta(Failed::Unavailable(refusal))) => Outcome::Refused(refusal),
+            Err(SubmitError::Meta(Failed::Unknown | Failed::NotUnderstood)) => Outcome::Unknown,
+            Err(SubmitError::Meta(why)) => refused(why.to_string()),
         }
     }
 }
 
 impl NodeChannel {
-    async fn order(&self, client: Option<SocketAddr>, command: &Command) -> Result<Answer, OrderError> {
+    async fn order(&self, client: Option<SocketAddr>, command: &Command) -> Result<Answer, SubmitError> {
         let Overview { orders, meta, .. } = &*self.0;
         let _turn = match meta.enforces_conditions() {
             true => None,
@@ -104,14 +104,14 @@ impl NodeChannel {
         };
         let baseline = match client.and_then(|client| orders.baseline(client)) {
             Some(baseline) => baseline,
-            None => Baseline::of(&self.0.gatherer.picture().await.map_err(OrderError::Meta)?),
+            None => Baseline::of(&self.0.gatherer.picture().await.map_err(SubmitError::Meta)?),
         };
         match baseline.order_of(command) {
             Some(order) => Ok(submit(self, &order)
                 .await?
                 .operation
                 .map_or(Answer::Done, Answer::Begun)),
-            None => meta.order(command).await.map_err(OrderError::Meta),
+            None => meta.order(command).await.map_err(SubmitError::Meta),
         }
     }
 }

@@ -6,17 +6,19 @@ use super::heat::rounded;
 use super::inquiry::{Question, Told};
 use super::stats::Stats;
 use super::warnings::warnings;
+use crate::balance::health::{TROUBLES, Verdict};
 use crate::cluster::ANSWER_TIMEOUT;
-use crate::cluster::clocks::wall_clock;
-use crate::descriptor::RangeDescriptor;
 use crate::gateway::native::Admin;
-use crate::health::{TROUBLES, Verdict};
+use crate::gateway::page::{PageSource, PendingJson};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::{NodeState, Operation, OperationKind, OperationState};
-use crate::options::values::escape;
+use crate::service::slow::escape;
+use crate::time::wall_clock;
 use flotilla_client::NodeRow;
 use multiraft::NodeId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
 use std::sync::Arc;
 
 /// The number of finished operations that the page shows.
@@ -164,4 +166,26 @@ fn operation(operation: &Operation) -> Value {
         "begun": operation.begun,
         "changed": operation.changed,
     })
+}
+
+impl PageSource for Overview {
+    fn cluster(self: Arc<Self>) -> PendingJson {
+        Box::pin(self.cluster_json())
+    }
+
+    fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(async move { drop(self.monitor.recent().await) })
+    }
+
+    fn ranges(self: Arc<Self>) -> PendingJson {
+        Box::pin(self.ranges_json())
+    }
+
+    fn requests(self: Arc<Self>) -> PendingJson {
+        Box::pin(async { Some(self.requests_json().await) })
+    }
+
+    fn heat(&self, of_hours: bool) -> String {
+        self.heat_json(of_hours).to_string()
+    }
 }

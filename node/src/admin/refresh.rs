@@ -1,12 +1,12 @@
 //! Metrics whose figures are kept elsewhere, brought up to date before a scrape.
 
 use super::Overview;
+use crate::balance::health::Verdict;
 use crate::gateway::resp::RespCounters;
-use crate::health::Verdict;
-use crate::metrics::turns::Turns;
-use crate::metrics::{Api, Metrics, Raft, raise};
 use crate::options::NodeOptions;
-use crate::start::memory;
+use crate::telemetry::memory;
+use crate::telemetry::metrics::turns::Turns;
+use crate::telemetry::metrics::{Api, Metrics, Raft, raise};
 use crate::view::{Led, View};
 use multiraft::GroupId;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport
     turns.export(&metrics.raft);
     links(metrics, transport);
     metrics.tls.note_refusals(&transport.stats().refusals);
-    raise(&metrics.log_dropped, crate::log::dropped());
+    raise(&metrics.log_dropped, crate::telemetry::log::dropped());
     metrics.runs.export(&store.run_stats());
     let (stats, storage) = (store.stats(), &metrics.storage);
     storage.ring_used_bytes.set(stats.ring_used_bytes.cast_signed());

@@ -2,8 +2,9 @@
 //! leads have come.
 
 use super::Overview;
+use crate::balance::health;
+use crate::balance::health::{Impairment, LedRanges, NodeReport, Progress};
 use crate::cluster::{ANSWER_TIMEOUT, gossip, live_peers};
-use crate::health::{Impairment, LedRanges, NodeReport, Progress, legacy};
 use crate::meta::fault::described;
 use multiraft::{GroupId, Status};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,7 @@ impl Overview {
             misses_nodes: false,
             impairment: is_stalled
                 .then_some(Impairment::Stalled)
-                .or(legacy::impairment(&faults))
+                .or(health::impairment(&faults))
                 .or(is_stuck.then_some(Impairment::StuckDisk))
                 .or(condition
                     .is_disk_slower_than(CATCH_UP)

@@ -1,10 +1,10 @@
 //! How a node does, in the figures that are asked for in an incident: a row of `flotilla node stats`, and of the page.
 
 use super::Overview;
-use crate::health::{Counts, Verdict};
+use crate::balance::health::{Counts, Verdict};
 use crate::meta::fault::described;
-use crate::metrics::tally::Tally;
-use crate::start::memory;
+use crate::telemetry::memory;
+use crate::telemetry::metrics::tally::Tally;
 use multiraft::GroupId;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,7 @@ impl Overview {
             certificate_ends: tls.node_expiry.get().unsigned_abs().saturating_mul(1000),
             ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),
             clock_ahead_seconds: self.metrics.clock.ahead.get(),
-            log_level: crate::log::level(),
+            log_level: crate::telemetry::log::level(),
             room_bytes: (store.free_bytes != u64::MAX)
                 .then(|| store.free_bytes.saturating_sub(store.needed_bytes)),
             ..Stats::default()

@@ -4,12 +4,15 @@
 use super::Overview;
 use super::inquiry::{Question, Silence};
 use super::stats::Stats;
-use crate::cluster::clocks::wall_clock;
+use crate::admin::legacy_report::{self, LegacyRange};
+use crate::balance::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
+};
+use crate::balance::usage::{Usage, Used};
 use crate::cluster::{ANSWER_TIMEOUT, gossip, usage};
-use crate::descriptor::RangeDescriptor;
-use crate::health::legacy::{self, LegacyRange};
-use crate::health::{Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::{Fleet, NodeRecord, NodeState, Settings};
+use crate::time::wall_clock;
 use multiraft::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -216,7 +219,7 @@ impl Overview {
             .filter_map(|(id, it)| Some((id, it.ok()?)))
             .collect();
         let (homes, members) = (self.listed_ranges(), self.members());
-        let report = |(id, gossip, usage): (u64, gossip::Gossip, Option<usage::Usage>)| {
+        let report = |(id, gossip, usage): (u64, gossip::Gossip, Option<Usage>)| {
             let usage = usage.unwrap_or_else(|| self.presumed_usage(NodeId(id), &homes));
             let led = usage.led.into_iter().filter_map(|used| {
                 Some(LegacyRange {
@@ -231,7 +234,7 @@ impl Overview {
             let report = NodeReport {
                 links: linked.map(|member| member.node.0).collect(),
                 barred: usage.barred.into_iter().collect(),
-                ..legacy::report(id, led.collect(), &stats, &loads)
+                ..legacy_report::report(id, led.collect(), &stats, &loads)
             };
             (id, report)
         };
@@ -239,17 +242,17 @@ impl Overview {
     }
 
     /// Returns the ranges that the route table assigns to a node that is too old to list the ranges that it leads.
-    fn presumed_usage(&self, node: NodeId, homes: &BTreeMap<u64, BTreeSet<u64>>) -> usage::Usage {
+    fn presumed_usage(&self, node: NodeId, homes: &BTreeMap<u64, BTreeSet<u64>>) -> Usage {
         let led = homes
             .keys()
             .filter(|id| self.view.leader(GroupId(**id)) == Some(node));
-        let led = led.map(|id| usage::Used {
+        let led = led.map(|id| Used {
             range: *id,
-            ..usage::Used::default()
+            ..Used::default()
         });
-        usage::Usage {
+        Usage {
             led: led.collect(),
-            ..usage::Usage::default()
+            ..Usage::default()
         }
     }
 }
@@ -312,7 +315,7 @@ fn keep_leaders(facts: &mut Facts, previous: &Verdict) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::scenarios::Cluster;
+    use crate::balance::health::scenarios::Cluster;
     use std::cell::RefCell;
 
     #[tokio::test]

@@ -6,9 +6,9 @@
 
 use super::Overview;
 use super::inquiry::Question;
-use crate::metrics::tally::Tally;
-use crate::slow::Slow;
-use crate::top::Hottest;
+use crate::service::slow::Slow;
+use crate::service::top::Hottest;
+use crate::telemetry::metrics::tally::Tally;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::cmp::Reverse;

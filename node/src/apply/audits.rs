@@ -2,8 +2,8 @@
 //! [`Audits`] tells other threads what became of them; what follows from it is theirs to do.
 
 use super::{Batch, Local, Rows};
-use crate::audit::{Answer, Audit, PIECE_BYTES, Step, Verdict, is_audit};
 use crate::kv::{Failure, State, answer};
+use crate::range_ops::audit::{Answer, Audit, PIECE_BYTES, Step, Verdict, is_audit};
 use bytes::Bytes;
 use multiraft::{Entry, EntryId, GroupId, NodeId, Payload, ReplicaId, Stamp};
 use serde::{Deserialize, Serialize};

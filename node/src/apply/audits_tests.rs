@@ -3,8 +3,8 @@
 
 use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};
 use super::*;
-use crate::audit::{Answer, Step, Verdict};
 use crate::kv::{Lifetime, Slice, State as _};
+use crate::range_ops::audit::{Answer, Step, Verdict};
 use proptest::prelude::*;
 use proptest::sample::Index;
 

@@ -4,12 +4,12 @@
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
 
 use super::{Local, borders, is_of_the_range};
-use crate::audit::Step;
 use crate::kv::State;
 use crate::kv::clock_repair::Repair;
 use crate::kv::pending::{has_deadline, point_keys};
 use crate::kv::prefetch::Prefetch;
 use crate::kv::state::{Visit, VisitHeads};
+use crate::range_ops::audit::Step;
 use bytes::Bytes;
 use multiraft::{Entry, GroupId, LoadId, Payload, Queried, Stamp, Unapplied};
 use std::cell::Cell;

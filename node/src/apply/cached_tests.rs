@@ -2,8 +2,8 @@
 
 use super::tests::{birth, watch};
 use super::*;
-use crate::audit;
 use crate::kv::{Command, Condition, Lifetime, Look, Query, Scan, Slice};
+use crate::range_ops::audit;
 use multiraft::{
     Completion, CompletionSink, GroupRow, GroupWrite, Life, LogBatch, Membership, RaftStorage, WriteId,
 };
@@ -233,7 +233,7 @@ fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() 
 
 #[test]
 fn no_read_overtakes_an_entry_of_the_range() {
-    let split = crate::split::Split {
+    let split = crate::range_ops::split::Split {
         generation: 1,
         parts: Vec::new(),
     };

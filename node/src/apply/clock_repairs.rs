@@ -4,8 +4,8 @@
 use super::{Local, Machine, Rows, lock};
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::{self, Command};
-use crate::merge::steps::is_taking;
 use crate::pace::Pace;
+use crate::range_ops::merge::steps::is_taking;
 use bytes::Bytes;
 use multiraft::{Entry, GroupId, Payload, Stamp};
 use std::sync::atomic::Ordering;

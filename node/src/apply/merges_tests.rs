@@ -5,9 +5,9 @@ use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};
 use super::*;
 use crate::kv::split::Totals;
 use crate::kv::{Answer as Value, Lifetime, Query, Slice};
-use crate::merge::{Answer, Export, Merge, Refused};
 use crate::meta::encoding::Described;
-use crate::split::{self, Part, Split};
+use crate::range_ops::merge::{Answer, Export, Merge, Refused};
+use crate::range_ops::split::{self, Part, Split};
 use multiraft::{LeadershipChange, Membership, Term, Turn};
 
 const KEYS: usize = 1500;

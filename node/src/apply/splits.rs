@@ -3,7 +3,7 @@
 use super::{Local, Rows};
 use crate::kv::{self, Inherited, State, split::rows_of};
 use crate::meta::encoding::Described;
-use crate::split::{Answer, NewRange, Refused, Split, is_split};
+use crate::range_ops::split::{Answer, NewRange, Refused, Split, is_split};
 use crate::view::View;
 use bytes::Bytes;
 use multiraft::{Entry, GroupId, Membership, NodeId, Payload, ReplicaId, SplitChild, Stamp};

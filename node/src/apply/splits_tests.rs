@@ -3,7 +3,7 @@
 use super::tests::{NodeFile, birth};
 use super::*;
 use crate::kv::{Answer, Command, Condition, Lifetime, Query, Slice};
-use crate::split::{self, Part, Refused, Split};
+use crate::range_ops::split::{self, Part, Refused, Split};
 use multiraft::testing::MachineHarness;
 use multiraft::{
     Birth, GroupRow, GroupWrite, HardState, Index, Life, LogBatch, Membership, ReplicaId, RestoredGroup,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::kv::{Command, Condition, Lifetime, Query, Scan, Slice};
 use crate::meta::{self, encoding::Described};
-use crate::metrics::Identity;
+use crate::telemetry::metrics::Identity;
 use multiraft::testing::{MachineHarness, machine_suite};
 use multiraft::{
     BatchId, Birth, Completion, CompletionSink, GroupRow, GroupWrite, Index, Life, LogBatch, Membership,

@@ -1,7 +1,7 @@
 //! The picture as the scheduler reckons with it: what is under way counts as done, and against the limits. Steps are tried and taken here.
 
 use super::picture::{Health, Node, Picture, Range, Rest};
-use super::plan::{USUAL_REPLICAS, wanted};
+use super::replica_count::{USUAL_REPLICAS, wanted};
 use super::score::{Crowd, Place, Scale, Weight};
 use crate::meta::limits::SPREAD_MAX;
 use crate::meta::{NodeState, OperationKind, Planned, Settings};
@@ -9,15 +9,15 @@ use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// Replicas that may come to a node, and leave it, at a time: each is read, sent and written as a whole.
-pub(super) const COMING_MAX: usize = 4;
-pub(super) const GOING_MAX: usize = 4;
+pub(crate) const COMING_MAX: usize = 4;
+pub(crate) const GOING_MAX: usize = 4;
 /// So many replicas of ranges that hold no more than this count as one against those limits: their moves are mostly waiting.
-pub(super) const SMALL_PER_REPLICA: usize = 4;
+pub(crate) const SMALL_PER_REPLICA: usize = 4;
 const SMALL_BYTES: u64 = 8 << 20;
 /// Replicas that may be on their way in the cluster.
-pub(super) const MOVES_MAX: usize = 32;
+pub(crate) const MOVES_MAX: usize = 32;
 /// Leaders that may change at a time.
-pub(super) const TRANSFERS_MAX: usize = 160;
+pub(crate) const TRANSFERS_MAX: usize = 160;
 
 /// A node that has replicas, though the meta group never heard of it.
 static UNKNOWN: Node = Node {
@@ -28,26 +28,26 @@ static UNKNOWN: Node = Node {
 };
 
 /// Nodes and ranges, by their place in these lists.
-pub(super) struct Board<'a> {
-    pub(super) settings: &'a Settings,
+pub(crate) struct Board<'a> {
+    pub(crate) settings: &'a Settings,
     /// In the order of their ids.
-    pub(super) nodes: Vec<Site<'a>>,
-    pub(super) ranges: Vec<Placed<'a>>,
+    pub(crate) nodes: Vec<Site<'a>>,
+    pub(crate) ranges: Vec<Placed<'a>>,
     /// Nodes that may get replicas, by where they are: places are few, nodes are many.
-    pub(super) places: Vec<(Place, Vec<usize>)>,
+    pub(crate) places: Vec<(Place, Vec<usize>)>,
     /// Nodes that are to stay.
-    pub(super) staying: usize,
+    pub(crate) staying: usize,
     /// Those of them that lack no label.
     fitting: usize,
     /// Replicas on their way.
-    pub(super) moves: usize,
+    pub(crate) moves: usize,
     /// Leaders that change.
-    pub(super) transfers: usize,
+    pub(crate) transfers: usize,
 }
 
 /// Why a replica cannot stay on a node, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Flaw {
+pub(crate) enum Flaw {
     /// The node is lost.
     Dead,
     /// An audit has barred the replica; the node may do well.
@@ -59,18 +59,18 @@ pub(super) enum Flaw {
 }
 
 /// A node, and what it has.
-pub(super) struct Site<'a> {
-    pub(super) id: u64,
-    pub(super) node: &'a Node,
-    pub(super) place: Place,
-    pub(super) flaw: Option<Flaw>,
-    pub(super) is_live: bool,
+pub(crate) struct Site<'a> {
+    pub(crate) id: u64,
+    pub(crate) node: &'a Node,
+    pub(crate) place: Place,
+    pub(crate) flaw: Option<Flaw>,
+    pub(crate) is_live: bool,
     /// Replicas may come to it.
-    pub(super) may_take: bool,
+    pub(crate) may_take: bool,
     /// It may lead more than it does.
-    pub(super) may_lead: bool,
-    pub(super) replicas: Load,
-    pub(super) leaders: Load,
+    pub(crate) may_lead: bool,
+    pub(crate) replicas: Load,
+    pub(crate) leaders: Load,
     /// What the replicas cost that come and go: see [`cost`].
     coming: usize,
     going: usize,
@@ -78,9 +78,9 @@ pub(super) struct Site<'a> {
 
 /// What a node has of something.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Load {
-    pub(super) count: usize,
-    pub(super) weight: Weight,
+pub(crate) struct Load {
+    pub(crate) count: usize,
+    pub(crate) weight: Weight,
 }
 
 impl Load {
@@ -96,21 +96,21 @@ impl Load {
 }
 
 /// A range, and where it will be.
-pub(super) struct Placed<'a> {
-    pub(super) id: u64,
-    pub(super) range: &'a Range,
-    pub(super) homes: Vec<usize>,
-    pub(super) leader: Option<usize>,
+pub(crate) struct Placed<'a> {
+    pub(crate) id: u64,
+    pub(crate) range: &'a Range,
+    pub(crate) homes: Vec<usize>,
+    pub(crate) leader: Option<usize>,
     /// An operation is under way, or the last ones failed.
-    pub(super) is_busy: bool,
+    pub(crate) is_busy: bool,
     /// What each replica weighs.
-    pub(super) replica: Weight,
+    pub(crate) replica: Weight,
     /// What it weighs to lead it.
-    pub(super) lead: Weight,
+    pub(crate) lead: Weight,
 }
 
 impl<'a> Board<'a> {
-    pub(super) fn of(picture: &'a Picture) -> Board<'a> {
+    pub(crate) fn of(picture: &'a Picture) -> Board<'a> {
         let settings = &picture.settings;
         let mut values = BTreeMap::new();
         let nodes = picture.nodes.iter();
@@ -161,7 +161,7 @@ impl<'a> Board<'a> {
     }
 
     /// The node's place in the list. Ids are counted from 1, so it is nearly always where it is looked for first.
-    pub(super) fn site(&self, id: u64) -> Option<usize> {
+    pub(crate) fn site(&self, id: u64) -> Option<usize> {
         let first = id.wrapping_sub(1) as usize;
         match self.nodes.get(first) {
             Some(node) if node.id == id => Some(first),
@@ -179,12 +179,12 @@ impl<'a> Board<'a> {
     }
 
     /// The range's place in the list.
-    pub(super) fn find(&self, range: u64) -> Option<usize> {
+    pub(crate) fn find(&self, range: u64) -> Option<usize> {
         self.ranges.binary_search_by_key(&range, |placed| placed.id).ok()
     }
 
     /// Reckons with an operation: it is under way, and what it does counts as done.
-    pub(super) fn begin(&mut self, planned: &Planned) {
+    pub(crate) fn begin(&mut self, planned: &Planned) {
         let (comes, goes) = planned.kind.changes(planned.node);
         let comes = comes.map(|node| self.site_of(node.0));
         let goes = goes.map(|node| self.site_of(node.0));
@@ -215,7 +215,7 @@ impl<'a> Board<'a> {
     }
 
     /// Who has the work when the replica on this node moves: a dead node has none, then the range's leader sends what it knows.
-    pub(super) fn sender(&self, at: Option<usize>, from: usize) -> usize {
+    pub(crate) fn sender(&self, at: Option<usize>, from: usize) -> usize {
         let leader = at.and_then(|at| self.ranges[at].leader);
         match self.nodes[from].is_live {
             true => from,
@@ -244,7 +244,7 @@ impl<'a> Board<'a> {
     }
 
     /// Replicas that the range should have.
-    pub(super) fn wanted(&self, at: usize) -> usize {
+    pub(crate) fn wanted(&self, at: usize) -> usize {
         let group = GroupId(self.ranges[at].id);
         // The meta group's size follows from the nodes that can have it, as its leader counts them. It does not shrink for a wrong label.
         let nodes = match group {
@@ -254,24 +254,24 @@ impl<'a> Board<'a> {
         wanted(group, nodes, self.settings.replicas.into())
     }
 
-    pub(super) fn live(&self, at: usize) -> usize {
+    pub(crate) fn live(&self, at: usize) -> usize {
         let homes = self.ranges[at].homes.iter();
         homes.filter(|home| self.answers(at, **home)).count()
     }
 
     /// Whether the range's replica on this node is there.
-    pub(super) fn answers(&self, at: usize, home: usize) -> bool {
+    pub(crate) fn answers(&self, at: usize, home: usize) -> bool {
         let site = &self.nodes[home];
         site.is_live && !self.ranges[at].range.barred.contains(&site.id)
     }
 
     /// Whether it votes. One that is on its way will.
-    pub(super) fn votes(&self, at: usize, home: usize) -> bool {
+    pub(crate) fn votes(&self, at: usize, home: usize) -> bool {
         !self.ranges[at].range.learners.contains(&self.nodes[home].id)
     }
 
     /// Why it cannot stay.
-    pub(super) fn flaw(&self, at: usize, home: usize) -> Option<Flaw> {
+    pub(crate) fn flaw(&self, at: usize, home: usize) -> Option<Flaw> {
         let site = &self.nodes[home];
         let is_barred = self.ranges[at].range.barred.contains(&site.id);
         site.flaw
@@ -281,13 +281,13 @@ impl<'a> Board<'a> {
     }
 
     /// Whether the range may be moved only to balance.
-    pub(super) fn may_balance(&self, at: usize) -> bool {
+    pub(crate) fn may_balance(&self, at: usize) -> bool {
         let placed = &self.ranges[at];
         !placed.is_busy && placed.range.rest == Rest::None
     }
 
     /// How many other replicas of the range there would be in a place, if the one on `from` were there instead.
-    pub(super) fn crowd(&self, at: usize, from: usize, place: Place) -> Crowd {
+    pub(crate) fn crowd(&self, at: usize, from: usize, place: Place) -> Crowd {
         let mut crowd = 0;
         for home in &self.ranges[at].homes {
             if *home != from {
@@ -298,7 +298,7 @@ impl<'a> Board<'a> {
     }
 
     /// What nodes have on the average that may have more of it.
-    pub(super) fn average(&self, may: fn(&Site<'_>) -> bool, load: fn(&Site<'_>) -> Load) -> Weight {
+    pub(crate) fn average(&self, may: fn(&Site<'_>) -> bool, load: fn(&Site<'_>) -> Load) -> Weight {
         let (mut sum, mut count) = (Weight::default(), 0);
         for node in self.nodes.iter().filter(|node| may(node)) {
             sum += load(node).weight;
@@ -309,7 +309,7 @@ impl<'a> Board<'a> {
     }
 
     /// A step for a range, as the meta group takes it.
-    pub(super) fn planned(&self, at: usize, kind: OperationKind, node: usize) -> Planned {
+    pub(crate) fn planned(&self, at: usize, kind: OperationKind, node: usize) -> Planned {
         Planned {
             kind,
             group: GroupId(self.ranges[at].id),
@@ -322,7 +322,7 @@ impl<'a> Board<'a> {
 }
 
 /// What it counts against the limits of a node to move a replica of the range. One of unknown size may be large.
-pub(super) fn cost(range: Option<&Range>) -> usize {
+pub(crate) fn cost(range: Option<&Range>) -> usize {
     match range.map(|range| range.bytes) {
         Some(1..=SMALL_BYTES) => 1,
         _ => SMALL_PER_REPLICA,
@@ -331,12 +331,12 @@ pub(super) fn cost(range: Option<&Range>) -> usize {
 
 impl<'a> Site<'a> {
     /// Another replica may come while those come that do.
-    pub(super) fn can_receive(&self) -> bool {
+    pub(crate) fn can_receive(&self) -> bool {
         self.coming < COMING_MAX * SMALL_PER_REPLICA
     }
 
     /// Another one may go.
-    pub(super) fn can_send(&self) -> bool {
+    pub(crate) fn can_send(&self) -> bool {
         self.going < GOING_MAX * SMALL_PER_REPLICA
     }
 
@@ -384,13 +384,13 @@ fn stays(state: NodeState) -> bool {
 }
 
 /// A label that the node must have and has not.
-pub(super) fn lacks<'a>(node: &Node, settings: &'a Settings) -> Option<(&'a String, &'a String)> {
+pub(crate) fn lacks<'a>(node: &Node, settings: &'a Settings) -> Option<(&'a String, &'a String)> {
     let mut required = settings.require.iter();
     required.find(|(name, value)| node.labels.get(*name) != Some(value))
 }
 
 /// Where replicas are, and who leads, after an operation. A leader whose replica goes is followed by whoever takes its place.
-pub(super) fn change<T: Copy + PartialEq>(
+pub(crate) fn change<T: Copy + PartialEq>(
     homes: &mut Vec<T>,
     leader: &mut Option<T>,
     (comes, goes): (Option<T>, Option<T>),

@@ -1,14 +1,14 @@
 //! Says why ranges are where they are, and what comes next. Nothing is decided here: it asks the functions that decide.
 
 use super::board::{Board, lacks};
-use super::even::MOVES_OF_A_RANGE_MAX;
 use super::picture::{Health, Node, Picture};
+use super::plan::even::MOVES_OF_A_RANGE_MAX;
+use super::plan::repair::{because, near, need, obstacle};
 use super::plan::{Plan, plan};
 use super::redundancy::verdict;
-use super::repair::{because, near, need, obstacle};
 use super::score::is_worth_it;
 use super::words;
-use crate::health::{RangeHealth, ReplicaState, Service, Verdict};
+use crate::balance::health::{RangeHealth, ReplicaState, Service, Verdict};
 use crate::meta::{NodeState, OperationKind, Planned};
 use multiraft::NodeId;
 use serde::Serialize;

@@ -3,13 +3,13 @@
 
 use super::picture::{Health, Node, Picture};
 use super::words;
-use crate::cluster::recovery;
+use crate::meta::record;
 use std::collections::BTreeSet;
 
 impl Node {
     /// Returns `true` if `flotilla debug recover` declared the node lost.
     pub fn is_declared_lost(&self) -> bool {
-        recovery::is_declared_lost(self.state, &self.labels)
+        record::is_declared_lost(self.state, &self.labels)
     }
 }
 
@@ -49,8 +49,8 @@ mod tests {
     use crate::balance::orders::{Change, Order, Wish, weigh};
     use crate::balance::picture::{Health, Picture};
     use crate::balance::plan::plan;
-    use crate::cluster::recovery::LOST_LABEL;
     use crate::meta::NodeState;
+    use crate::meta::record::LOST_LABEL;
 
     fn declare_lost(picture: &mut Picture, id: u64, health: Health) {
         let node = picture.nodes.get_mut(&id).unwrap();

@@ -2,6 +2,7 @@
 //! `submit.rs` then sends the order with the condition that the checked state still holds.
 
 mod conditions;
+mod error;
 mod nodes;
 mod ranges;
 mod rules;
@@ -9,11 +10,12 @@ mod submit;
 mod unconditional;
 
 use super::board::lacks;
-use super::picture::{Health, Node, Picture, Range};
-use super::plan::{META_REPLICAS, USUAL_REPLICAS};
+use super::picture::{Health, Node, Picture, is_up};
+use super::replica_count::{META_REPLICAS, USUAL_REPLICAS};
 use super::words;
-use crate::exit::{Code, Failure};
+use super::words::counted;
 use crate::meta::{Command, JournalKind, NodeState, Refused, Settings};
+pub use error::{ErrorKind, OrderError};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -137,7 +139,7 @@ impl Decision {
 }
 
 /// What an order leads to, or why it is refused and what to do about that.
-pub fn weigh(picture: &Picture, order: &Order) -> Result<Decision, Failure> {
+pub fn weigh(picture: &Picture, order: &Order) -> Result<Decision, OrderError> {
     match order {
         Order::Range {
             range,
@@ -152,7 +154,7 @@ pub fn weigh(picture: &Picture, order: &Order) -> Result<Decision, Failure> {
 }
 
 /// What puts it into the journal that an order was refused.
-pub fn refusal(picture: &Picture, order: &Order, why: &Failure) -> Command {
+pub fn refusal(picture: &Picture, order: &Order, why: &OrderError) -> Command {
     let to = |node: &Option<u64>| node.map_or("the best node".to_owned(), |node| format!("node {node}"));
     let (kind, what) = match order {
         Order::Range { range, change, .. } => {
@@ -238,41 +240,9 @@ pub(crate) fn is_majority(count: usize, of: usize) -> bool {
     count * 2 > of
 }
 
-/// Whether the node is there.
-pub(crate) fn is_up(picture: &Picture, node: u64) -> bool {
-    let node = picture.nodes.get(&node);
-    node.is_some_and(|node| node.health == Health::Live)
-}
-
 /// Whether the node's disk is nearly full.
 pub(crate) fn is_full(picture: &Picture, node: u64) -> bool {
     picture.nodes.get(&node).is_some_and(Node::is_full)
-}
-
-/// Whether the range's replica on the node is there.
-pub(crate) fn answers(picture: &Picture, range: &Range, node: u64) -> bool {
-    is_up(picture, node) && !range.barred.contains(&node)
-}
-
-/// `node 2`, `nodes 2, 4`. Of a long list only the beginning is named.
-pub(crate) fn named(what: &str, ids: &[u64]) -> String {
-    let name = |id: &u64| match (what, GroupId(*id)) {
-        ("range", GroupId::META) => "1 (the meta group)".to_owned(),
-        _ => id.to_string(),
-    };
-    let names: Vec<String> = ids.iter().take(NAMED_MAX).map(name).collect();
-    let more = match ids.len().saturating_sub(NAMED_MAX) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    let plural = if ids.len() == 1 { "" } else { "s" };
-    format!("{what}{plural} {}{more}", names.join(", "))
-}
-
-/// `1 range`, `3 ranges`.
-pub(crate) fn counted(count: usize, what: &str) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {what}{plural}")
 }
 
 /// Formats a duration in its two largest units: `45s`, `1m 30s`, `2h`.
@@ -287,26 +257,28 @@ pub(crate) fn spoken(duration: Duration) -> String {
     }
 }
 
-fn conflict(why: impl Into<String>) -> Failure {
-    Failure::new(Code::Conflict, why)
+fn conflict(why: impl Into<String>) -> OrderError {
+    OrderError::new(ErrorKind::Conflict, why)
 }
 
 /// A node of the cluster that did not leave.
-fn known(picture: &Picture, id: u64) -> Result<&Node, Failure> {
+fn known(picture: &Picture, id: u64) -> Result<&Node, OrderError> {
     match picture.nodes.get(&id) {
-        None => Err(Failure::new(Code::NotFound, format!("there is no node {id}"))
-            .hint("`flotilla node ls` lists them")),
+        None => Err(
+            OrderError::new(ErrorKind::NotFound, format!("there is no node {id}"))
+                .hint("`flotilla node ls` lists them"),
+        ),
         Some(node) if node.state == NodeState::Left => Err(conflict(Refused::Left { node: id }.to_string())),
         Some(node) => Ok(node),
     }
 }
 
 /// Who hears few nodes cannot judge what is safe.
-fn check_view(picture: &Picture) -> Result<(), Failure> {
+fn check_view(picture: &Picture) -> Result<(), OrderError> {
     match &picture.hold[..] {
         "" => Ok(()),
         hold => Err(
-            Failure::new(Code::NotHealthy, format!("nothing is moved now: {hold}"))
+            OrderError::new(ErrorKind::NotHealthy, format!("nothing is moved now: {hold}"))
                 .hint("try again in a moment, or ask another node with --endpoints"),
         ),
     }
@@ -329,7 +301,7 @@ fn obstacle(settings: &Settings, id: u64, node: &Node) -> Option<String> {
 }
 
 /// Refuses what leaves fewer nodes for replicas than a range has.
-fn check_room(now: &Picture, then: &Picture) -> Result<(), Failure> {
+fn check_room(now: &Picture, then: &Picture) -> Result<(), OrderError> {
     let rule = usize::from(then.settings.replicas);
     let data = now.ranges.iter().filter(|(id, _)| GroupId(**id) != GroupId::META);
     let most = data.map(|(_, range)| range.homes.len()).max().unwrap_or_default();

@@ -32,7 +32,7 @@ pub struct Picture {
     pub meta_clock: u64,
     /// A survey of the cluster's health, for the safety checks of orders (`redundancy::verdict`). It is not sent with the picture.
     #[serde(skip)]
-    pub facts: Option<std::sync::Arc<crate::health::Facts>>,
+    pub facts: Option<std::sync::Arc<crate::balance::health::Facts>>,
 }
 
 /// The value of [`Node::unfit`] for a node that has a link but did not answer. A link outlives a killed
@@ -148,4 +148,15 @@ impl Range {
         let homes = self.homes.iter().copied();
         homes.filter(|home| !self.learners.contains(home))
     }
+}
+
+/// Whether the range's replica on the node is there.
+pub(crate) fn answers(picture: &Picture, range: &Range, node: u64) -> bool {
+    is_up(picture, node) && !range.barred.contains(&node)
+}
+
+/// Whether the node is there.
+pub(crate) fn is_up(picture: &Picture, node: u64) -> bool {
+    let node = picture.nodes.get(&node);
+    node.is_some_and(|node| node.health == Health::Live)
 }

@@ -3,17 +3,14 @@
 //! *A majority is never at stake.* A live replica goes only when another live node takes its place, or when the range has more than it
 //! should and all are there. A range without a majority cannot change at all, and is reported.
 
+pub(crate) mod even;
+pub(crate) mod repair;
+
 use super::board::Board;
 use super::picture::Picture;
-use super::{even, repair, words};
+use super::words;
 use crate::meta::Planned;
-use multiraft::GroupId;
 use serde::Serialize;
-
-/// Replicas of the meta group, in a cluster that has as many nodes.
-pub(super) const META_REPLICAS: usize = 5;
-/// In a smaller one, also where ranges have fewer: without it no node joins, and nothing moves.
-pub(super) const USUAL_REPLICAS: usize = 3;
 
 /// What should be begun now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -51,16 +48,6 @@ pub fn plan(picture: &Picture) -> Plan {
         even::leaders(&mut board, &mut plan);
     }
     plan
-}
-
-/// Replicas that a group should have where so many nodes may have one, and ranges usually have so many.
-pub fn wanted(group: GroupId, nodes: usize, replicas: usize) -> usize {
-    let usual = replicas.min(nodes).max(1);
-    match group {
-        GroupId::META if nodes >= META_REPLICAS => usual.max(META_REPLICAS),
-        GroupId::META => usual.max(nodes.min(USUAL_REPLICAS)),
-        _ => usual,
-    }
 }
 
 impl Plan {

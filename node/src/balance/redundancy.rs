@@ -1,10 +1,12 @@
 //! Connects the picture with the verdict on health: gives orders and explanations their verdict, and tells `flotilla status` when missing
 //! replicas will be back. Pure.
 
-use super::orders::{answers, counted, is_up};
+use super::picture::{answers, is_up};
+use super::words::counted;
 use super::{Health, Picture, Range, plan};
-use crate::health::{
-    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Replicas, Response, Verdict, judge, legacy, zone_of,
+use crate::balance::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Replicas, Response, Verdict, impairment, judge,
+    zone_of,
 };
 use crate::meta::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +61,7 @@ fn presumed_facts(picture: &Picture) -> Facts {
         let barred = ranges().filter(|(_, range)| range.barred.contains(&id));
         let report = NodeReport {
             links: live.clone(),
-            impairment: legacy::impairment(&node.unfit),
+            impairment: impairment(&node.unfit),
             barred: barred.map(|(id, _)| *id).collect(),
             led: LedRanges::group(led.map(|(id, range)| ((*id, 0), replicas(range)))),
             ..NodeReport::default()

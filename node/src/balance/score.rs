@@ -21,14 +21,14 @@ const LITTLE_REQUESTS: u128 = 10;
 const EVEN: i64 = 50;
 
 /// What weighs.
-pub(super) const PARTS: [&str; 3] = ["ranges", "data", "requests"];
+pub(crate) const PARTS: [&str; 3] = ["ranges", "data", "requests"];
 const REQUESTS: usize = 2;
 
 /// What a replica weighs, or all that a node has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Weight {
+pub(crate) struct Weight {
     /// For being there, for its bytes, for its requests.
-    pub(super) parts: [i64; 3],
+    pub(crate) parts: [i64; 3],
     /// The squares of what each range has for its requests: how wrong the sum may be.
     squares: i128,
 }
@@ -39,12 +39,12 @@ impl Weight {
         Weight { parts, squares }
     }
 
-    pub(super) fn total(self) -> i64 {
+    pub(crate) fn total(self) -> i64 {
         self.parts[0] + self.parts[1] + self.parts[2]
     }
 
     /// The lesser of each part.
-    pub(super) fn least(self, other: Weight) -> Weight {
+    pub(crate) fn least(self, other: Weight) -> Weight {
         let part = |at: usize| self.parts[at].min(other.parts[at]);
         Weight {
             parts: [part(0), part(1), part(2)],
@@ -72,7 +72,7 @@ impl SubAssign for Weight {
 }
 
 /// Makes weights of counts, bytes and requests.
-pub(super) struct Scale {
+pub(crate) struct Scale {
     range: i64,
     byte: f64,
     request: f64,
@@ -81,7 +81,7 @@ pub(super) struct Scale {
 }
 
 impl Scale {
-    pub(super) fn of<'a>(ranges: impl Iterator<Item = &'a Range>, nodes: usize) -> Scale {
+    pub(crate) fn of<'a>(ranges: impl Iterator<Item = &'a Range>, nodes: usize) -> Scale {
         let (mut count, mut bytes, mut requests) = (0, 0, 0);
         for range in ranges {
             count += 1;
@@ -98,13 +98,13 @@ impl Scale {
     }
 
     /// Requests count half: most of the work is the leader's.
-    pub(super) fn replica(&self, range: &Range) -> Weight {
+    pub(crate) fn replica(&self, range: &Range) -> Weight {
         let requests = self.part(range.requests, self.request) / 2;
         Weight::of([self.range, self.part(range.bytes, self.byte), requests])
     }
 
     /// Leading takes no room.
-    pub(super) fn leader(&self, range: &Range) -> Weight {
+    pub(crate) fn leader(&self, range: &Range) -> Weight {
         Weight::of([self.range, 0, self.part(range.requests, self.request)])
     }
 
@@ -116,13 +116,13 @@ impl Scale {
 /// How much less the squares of two nodes add up to, halved, when something goes from one to the other.
 ///
 /// What counts is what the giver keeps: where that is more than the taker has now, the step helps.
-pub(super) fn gain(giver: &Weight, taker: &Weight, moved: &Weight) -> i128 {
+pub(crate) fn gain(giver: &Weight, taker: &Weight, moved: &Weight) -> i128 {
     let part = |at| of_part(giver, taker, moved, at);
     part(0) + part(1) + part(2)
 }
 
 /// How much it adds to the squares, halved, but for what is the same for all nodes.
-pub(super) fn burden(taker: &Weight, moved: &Weight) -> i128 {
+pub(crate) fn burden(taker: &Weight, moved: &Weight) -> i128 {
     let part = |at: usize| i128::from(taker.parts[at]) * i128::from(moved.parts[at]);
     part(0) + part(1) + part(2)
 }
@@ -133,7 +133,7 @@ fn of_part(giver: &Weight, taker: &Weight, moved: &Weight, at: usize) -> i128 {
 }
 
 /// Whether such a step is worth it: no trifle, and no noise. `average`: what a node has.
-pub(super) fn is_worth_it(giver: &Weight, taker: &Weight, moved: &Weight, average: &Weight) -> bool {
+pub(crate) fn is_worth_it(giver: &Weight, taker: &Weight, moved: &Weight, average: &Weight) -> bool {
     let trifle = |at: usize| i128::from(average.parts[at] / EVEN) * i128::from(moved.parts[at]);
     let known = of_part(giver, taker, moved, 0) + of_part(giver, taker, moved, 1);
     let noise = noise(giver.squares + taker.squares - moved.squares);
@@ -154,7 +154,7 @@ fn noise(squares: i128) -> i64 {
 }
 
 /// Whether a node has so much more than others of anything that a step could be worth it.
-pub(super) fn is_ahead(giver: &Weight, least: &Weight, average: &Weight) -> bool {
+pub(crate) fn is_ahead(giver: &Weight, least: &Weight, average: &Weight) -> bool {
     let noise = noise(giver.squares).min(giver.parts[REQUESTS] / 5);
     (0..PARTS.len()).any(|part| {
         let noise = if part == REQUESTS { noise } else { 0 };
@@ -165,10 +165,10 @@ pub(super) fn is_ahead(giver: &Weight, least: &Weight, average: &Weight) -> bool
 /// Where a node is: the values of the labels by which replicas are kept apart, as numbers of 16 bits, the first one on top. 0: it has no
 /// such label.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place(u64);
+pub(crate) struct Place(u64);
 
 /// How many others are in the same place, by label, like `Place`: of two, the one that is better for the first label is less.
-pub(super) type Crowd = u64;
+pub(crate) type Crowd = u64;
 
 const BITS: usize = 16;
 const _: () = assert!(SPREAD_MAX * BITS == 64 && REPLICAS_MAX < 1 << BITS);
@@ -181,23 +181,23 @@ const ONES: u64 = 0x0001_0001_0001_0001;
 const LOW: u64 = 0x7fff * ONES;
 
 impl Place {
-    pub(super) fn set(&mut self, label: usize, value: u16) {
+    pub(crate) fn set(&mut self, label: usize, value: u16) {
         self.0 |= u64::from(value) << (BITS * (SPREAD_MAX - 1 - label));
     }
 
-    pub(super) fn get(self, label: usize) -> u16 {
+    pub(crate) fn get(self, label: usize) -> u16 {
         number(self.0, label)
     }
 
     /// 1 for each label whose value both have. All four at once, as this is asked for many nodes and ranges.
-    pub(super) fn alike(self, other: Place) -> Crowd {
+    pub(crate) fn alike(self, other: Place) -> Crowd {
         let differs = self.0 ^ other.0;
         (is_some(self.0) & !is_some(differs)) & ONES
     }
 
     /// Whether it has all labels that the other one has. A node that lacks one may get it any moment, and then be where others are: that is
     /// no reason to move there.
-    pub(super) fn has_labels_of(self, other: Place) -> bool {
+    pub(crate) fn has_labels_of(self, other: Place) -> bool {
         !is_some(self.0) & is_some(other.0) & ONES == 0
     }
 }
@@ -208,6 +208,6 @@ fn is_some(numbers: u64) -> u64 {
 }
 
 /// The number for one label.
-pub(super) fn number(numbers: u64, label: usize) -> u16 {
+pub(crate) fn number(numbers: u64, label: usize) -> u16 {
     (numbers >> (BITS * (SPREAD_MAX - 1 - label))) as u16
 }

@@ -4,8 +4,8 @@
 //!
 //! With `FLOTILLA_BALANCE_CSV=FILE` the course of the large cluster is written down, and `docs/plots/balance.py` draws it.
 
-use super::even::MOVES_OF_A_RANGE_MAX;
 use super::picture::{Health, Node, Picture, Range};
+use super::plan::even::MOVES_OF_A_RANGE_MAX;
 use super::plan::{Plan, plan};
 use super::properties::check;
 use super::redundancy::verdict;

@@ -1,13 +1,14 @@
 //! The order of things, and what operators are told.
 
 use super::board::{COMING_MAX, GOING_MAX};
+use super::compose::{add_usage, hold};
 use super::explain::Outlook;
-use super::gather::{add_usage, hold};
 use super::picture::{Health, Node, Picture, Range};
-use super::plan::{Plan, plan, wanted};
+use super::plan::{Plan, plan};
 use super::properties::check;
+use super::replica_count::wanted;
 use super::{explain_node, explain_range, forecast};
-use crate::cluster::usage::{Usage, Used};
+use crate::balance::usage::{Usage, Used};
 use crate::meta::fault::{Fault, described};
 use crate::meta::{NodeState, Operation, OperationKind, OperationState, Planned};
 use multiraft::{GroupId, NodeId};

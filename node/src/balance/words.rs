@@ -1,6 +1,7 @@
 //! How nodes, sizes and shares are named in reasons.
 
 use crate::meta::limits::TEXT_BYTES_MAX;
+use multiraft::GroupId;
 
 /// So many nodes of a list are named.
 const NAMED_MAX: usize = 8;
@@ -67,4 +68,25 @@ pub(super) fn cut(mut text: String) -> String {
         text.push_str("...");
     }
     text
+}
+
+/// `node 2`, `nodes 2, 4`. Of a long list only the beginning is named.
+pub(crate) fn named(what: &str, ids: &[u64]) -> String {
+    let name = |id: &u64| match (what, GroupId(*id)) {
+        ("range", GroupId::META) => "1 (the meta group)".to_owned(),
+        _ => id.to_string(),
+    };
+    let names: Vec<String> = ids.iter().take(NAMED_MAX).map(name).collect();
+    let more = match ids.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let plural = if ids.len() == 1 { "" } else { "s" };
+    format!("{what}{plural} {}{more}", names.join(", "))
+}
+
+/// `1 range`, `3 ranges`.
+pub(crate) fn counted(count: usize, what: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {what}{plural}")
 }

@@ -3,10 +3,12 @@
 use super::connect::{ConnectArguments, with_client};
 use super::node::labels;
 use super::ops;
-use super::order::{self, OrderArguments, picture};
+use super::order::{self, OrderArguments};
 use super::output::{self, Align, Format, json_list, table};
+use super::survey::picture;
 use super::watch::WatchArguments;
-use crate::balance::orders::{Order, Rules, Wish, after, counted, spoken, weigh};
+use crate::balance::orders::{Order, Rules, Wish, after, spoken, weigh};
+use crate::balance::words::counted;
 use crate::balance::{Blocked, Health, Node, Picture, plan};
 use crate::exit::Failure;
 use crate::meta::{NodeState, Planned, Settings};

@@ -2,7 +2,7 @@
 
 use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
-use crate::trust::{self, Files, TrustError};
+use crate::tls::{self, Files, TrustError};
 use clap::{Args, Subcommand};
 use multiraft::NodeId;
 use serde_json::json;
@@ -55,7 +55,7 @@ pub(super) struct Place {
 #[derive(Debug, Args)]
 pub(super) struct Life {
     /// How long the certificate is valid.
-    #[arg(long, default_value_t = trust::LEAF_LIFETIME.as_secs() / SECONDS_PER_DAY, value_name = "DAYS",
+    #[arg(long, default_value_t = tls::LEAF_LIFETIME.as_secs() / SECONDS_PER_DAY, value_name = "DAYS",
           value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
 }
@@ -72,8 +72,8 @@ pub(super) fn run(command: CertCommand, output: Format) -> Result<(), Failure> {
     let (whom, files) = match command {
         CertCommand::Ca { cluster, place } => {
             let made = match cluster {
-                None => trust::create_ca(&place.dir),
-                Some(cluster) => trust::create_ca_of(&place.dir, cluster).map(|()| cluster),
+                None => tls::create_ca(&place.dir),
+                Some(cluster) => tls::create_ca_of(&place.dir, cluster).map(|()| cluster),
             };
             let cluster = made.map_err(failure)?;
             (format!("cluster {cluster}"), Files::of_ca(&place.dir))
@@ -84,12 +84,11 @@ pub(super) fn run(command: CertCommand, output: Format) -> Result<(), Failure> {
             life,
             place,
         } => {
-            let files =
-                trust::create_node(&place.dir, NodeId(id), &hosts, life.duration()).map_err(failure)?;
+            let files = tls::create_node(&place.dir, NodeId(id), &hosts, life.duration()).map_err(failure)?;
             (format!("node {id}"), files)
         }
         CertCommand::Client { name, life, place } => {
-            let files = trust::create_client(&place.dir, &name, life.duration()).map_err(failure)?;
+            let files = tls::create_client(&place.dir, &name, life.duration()).map_err(failure)?;
             (format!("client {name}"), files)
         }
     };

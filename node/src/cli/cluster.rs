@@ -3,15 +3,16 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::moves::{self, MoveCommand};
 use super::node::{self, NodeOrderCommand};
-use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::output::{self, Align, Format, KeyFormat, json_list, table};
+use super::range_table::render_ranges;
 use super::stats::{self, StatsCommand};
 use super::watch::WatchArguments;
 use super::{check, explain, hot, inspect, safe_to_stop, split, survey};
+use crate::balance::health::NodeFacts;
 use crate::exit::Failure;
-use crate::health::NodeFacts;
 use crate::meta::NodeState;
 use clap::Subcommand;
-use flotilla_client::{Client, NodeRow, RangeRow};
+use flotilla_client::{Client, NodeRow};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -108,89 +109,6 @@ pub(super) fn nodes(command: &NodeCommand, output: Format) -> Result<(), Failure
     }
 }
 
-/// The ranges, one a line.
-pub(super) fn render_ranges(ranges: &[RangeRow], key_format: KeyFormat, output: Format) -> String {
-    match output {
-        Format::Table | Format::Wide => {
-            let mut columns = vec![
-                ("RANGE", Align::Right),
-                ("START", Align::Left),
-                ("END", Align::Left),
-                ("LEADER", Align::Left),
-                ("VOTERS", Align::Left),
-                ("TERM", Align::Right),
-                ("APPLIED", Align::Right),
-            ];
-            let rows = ranges.iter().map(|range| range_cells(range, key_format));
-            let mut rows: Vec<Vec<String>> = rows.collect();
-            if output == Format::Wide {
-                columns.extend([("GENERATION", Align::Right), ("LEARNERS", Align::Left)]);
-                for (row, range) in rows.iter_mut().zip(ranges) {
-                    row.extend([range.generation.to_string(), listed(&range.learners)]);
-                }
-            }
-            table(&columns, rows)
-        }
-        Format::Json => json_list("RangeList", ranges.iter().map(range_json).collect()),
-    }
-}
-
-/// A bound of a range: `-` where the key space ends.
-pub(super) fn bound(key: Option<&[u8]>, key_format: KeyFormat) -> String {
-    match key {
-        None | Some([]) => "-".to_owned(),
-        Some(key) => key_format.show(key),
-    }
-}
-
-pub(super) fn listed(nodes: &[u64]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
-    nodes.join(",")
-}
-
-/// Id, start, end, leader, voters, term, applied.
-pub(super) fn range_cells(range: &RangeRow, key_format: KeyFormat) -> Vec<String> {
-    let start = bound(Some(&range.start), key_format);
-    let end = bound(range.end.as_deref(), key_format);
-    let leader = range
-        .leader
-        .map_or("none".to_string(), |leader| format!("node {leader}"));
-    let [term, applied] = [range.term, range.applied].map(|figure| match has_figures(range) {
-        true => figure.to_string(),
-        false => "-".to_owned(),
-    });
-    vec![
-        range.id.to_string(),
-        start,
-        end,
-        leader,
-        listed(&range.voters),
-        term,
-        applied,
-    ]
-}
-
-/// Returns `true` if the node that answered has a replica with state, and so knows the term and the applied index.
-fn has_figures(range: &RangeRow) -> bool {
-    range.term > 0 || range.applied > 0
-}
-
-/// `term` and `applied` are numbers even if they are not known, because existing programs expect that. `hasFigures` is `false` then.
-pub(super) fn range_json(range: &RangeRow) -> serde_json::Value {
-    json!({
-        "id": range.id,
-        "start": json_bytes(&range.start),
-        "end": range.end.as_ref().map(|end| json_bytes(end)),
-        "leader": range.leader,
-        "voters": range.voters,
-        "learners": range.learners,
-        "term": range.term,
-        "applied": range.applied,
-        "hasFigures": has_figures(range),
-        "generation": range.generation,
-    })
-}
-
 /// `states` holds the membership state and the HTTP address of the nodes, as far as they are known.
 fn render_nodes(nodes: &[NodeRow], states: &BTreeMap<u64, NodeFacts>, output: Format) -> String {
     if output == Format::Json {
@@ -276,6 +194,7 @@ fn labels(node: &NodeRow) -> String {
 mod tests {
     use super::*;
     use crate::cli::tests::golden;
+    use flotilla_client::RangeRow;
 
     fn sample_ranges() -> Vec<RangeRow> {
         let first = RangeRow {

@@ -1,9 +1,9 @@
 //! `flotilla debug`: looks into files of nodes that are stopped. Only `recover apply` and `isolate` write to them.
 
 use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
-use crate::cluster::admission::RULES;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
+use crate::kv::feature_level::CURRENT_LEVEL;
 use clap::{Args, Subcommand, ValueEnum};
 use multiraft::{GroupId, NodeId};
 use serde_json::{Map, Value};
@@ -200,7 +200,7 @@ fn open_cluster_file(data_dir: &Path, node: NodeId) -> Result<ClusterFile, Failu
         );
         return Err(Failure::new(Code::Corruption, message).hint("put a copy of it back"));
     }
-    if notes.needed_rules() > RULES {
+    if notes.needed_rules() > CURRENT_LEVEL {
         let message = "a newer version of flotilla ran here";
         return Err(Failure::new(Code::NewerFormat, message).hint("use that version"));
     }

@@ -1,8 +1,8 @@
 //! `flotilla range hot`: the ranges that are used most, as their leaders count.
 
-use super::cluster::bound;
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::range_table::bound;
 use super::watch::WatchArguments;
 use crate::exit::{Code, Failure};
 use clap::{Args, ValueEnum};

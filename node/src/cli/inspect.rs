@@ -1,12 +1,11 @@
 //! `flotilla range show`, `range locate` and `node show`: one range or node, asked of every node that has to do with it.
 
-use super::cluster::{self, bound, range_json};
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
-use super::hot;
-use super::meta;
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::range_table::{bound, range_cells, range_json, render_ranges};
 use super::stuck::StuckReplicas;
 use super::watch::WatchArguments;
+use super::{hot, meta};
 use crate::exit::{Code, Failure};
 use crate::view::FrozenRange;
 use clap::Args;
@@ -383,7 +382,7 @@ fn render_found(found: &[(&[u8], Option<&RangeRow>)], key_format: KeyFormat, out
     let cells = |(key, range): &(&[u8], Option<&RangeRow>)| {
         let mut cells = vec![key_format.show(key)];
         match range {
-            Some(range) => cells.extend(cluster::range_cells(range, key_format).into_iter().take(5)),
+            Some(range) => cells.extend(range_cells(range, key_format).into_iter().take(5)),
             None => cells.resize(6, "?".to_owned()),
         }
         cells
@@ -469,7 +468,7 @@ fn render_node(looked: &Looked, key_format: KeyFormat, output: Format) -> String
         ));
     }
     lines.push(format!("replicas  {}, of which {leads} lead", ranges.len()));
-    lines.extend([String::new(), cluster::render_ranges(ranges, key_format, output)]);
+    lines.extend([String::new(), render_ranges(ranges, key_format, output)]);
     lines.join("\n")
 }
 

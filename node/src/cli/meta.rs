@@ -3,7 +3,8 @@
 use super::connect::{ConnectArguments, connect_to, failure, with_client};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
-use crate::balance::orders::{counted, is_majority, named};
+use crate::balance::orders::is_majority;
+use crate::balance::words::{counted, named};
 use crate::exit::{Code, Failure};
 use crate::meta::{Answer, KnownRange, NodeRecord, NodeState, Overview, Query};
 use clap::{Args, Subcommand};
@@ -353,7 +354,7 @@ fn render_members(members: &[MetaMember], output: Format) -> String {
 mod tests {
     use super::*;
     use crate::cli::tests::golden;
-    use crate::descriptor::RangeDescriptor;
+    use crate::meta::descriptor::RangeDescriptor;
     use crate::meta::encoding::Described;
     use crate::meta::{JournalEntry, JournalKind, Member, Summary};
     use multiraft::{GroupId, NodeId, ReplicaId};

@@ -21,6 +21,7 @@ mod ops;
 mod order;
 pub mod output;
 pub mod profile;
+mod range_table;
 mod repair_clock;
 mod safe_to_stop;
 mod shell;
@@ -35,7 +36,7 @@ mod top;
 mod watch;
 
 use crate::exit::{Code, Failure};
-use crate::log;
+use crate::telemetry::log;
 use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use output::Format;

@@ -3,7 +3,9 @@
 use super::connect::with_client;
 use super::order::{self, OrderArguments, WaitArguments};
 use super::output::{self, Format};
-use crate::balance::orders::{Order, Wish, named, spoken, weigh};
+use super::survey;
+use crate::balance::orders::{Order, Wish, spoken, weigh};
+use crate::balance::words::named;
 use crate::balance::{Health, Picture, plan};
 use crate::exit::{Code, Failure};
 use crate::meta::{NodeState, OperationKind};
@@ -120,7 +122,7 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
     };
     let connection = &arguments.node.order.connection;
     if matches!(command, NodeOrderCommand::Replace { yes: false, .. }) && !arguments.node.order.dry_run {
-        let picture = with_client(connection, async |client| order::picture(&client).await)?;
+        let picture = with_client(connection, async |client| survey::picture(&client).await)?;
         if let Some(warning) = replace_warning(&picture, node) {
             confirm(node, &warning, output)?;
         }
@@ -184,7 +186,7 @@ async fn begin(
     }
     let mut shown = String::new();
     let look = async || {
-        let picture = order::picture(client).await?;
+        let picture = survey::picture(client).await?;
         let short = picture
             .running
             .iter()

@@ -4,11 +4,11 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::meta::not_understood;
 use super::output::{self, Format, json_list};
-use super::survey::surveyed_picture;
+use super::survey::{GLANCE, picture, surveyed_picture};
 use crate::balance::Picture;
 use crate::balance::orders::{Change, Channel, Order, Submitted, operation_of, submit, weigh};
 use crate::exit::{Code, Failure};
-use crate::meta::command::FENCING_RULES;
+use crate::kv::feature_level::FENCING_LEVEL;
 use crate::meta::{Answer, Command};
 use crate::options::values;
 use clap::Args;
@@ -16,8 +16,6 @@ use flotilla_client::{Client, Error};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// How long commands that show more than the picture wait for it.
-const GLANCE: Duration = Duration::from_secs(2);
 /// The time for which `--wait` keeps polling while it gets only retryable errors.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -139,7 +137,7 @@ impl Channel for ClientChannel<'_> {
         match self.client.order(&command.encode()).await {
             Ok(answer) => Answer::decode(&answer).map(Some).map_err(|_| not_understood()),
             // An older node cannot decode the command, and a newer one rejects it while older nodes run.
-            Err(Error::BadRequest(_)) if command.rules() >= FENCING_RULES => Ok(None),
+            Err(Error::BadRequest(_)) if command.rules() >= FENCING_LEVEL => Ok(None),
             Err(error) => Err(unanswered(error)),
         }
     }
@@ -152,7 +150,9 @@ impl Channel for ClientChannel<'_> {
 /// Sends a command that needs no condition. Returns the ID of the operation that it began, if any.
 pub(super) async fn send(client: &Client, command: &Command) -> Result<Option<u64>, Failure> {
     let answer = client.order(&command.encode()).await.map_err(unanswered)?;
-    operation_of(Answer::decode(&answer).map_err(|_| not_understood())?)
+    Ok(operation_of(
+        Answer::decode(&answer).map_err(|_| not_understood())?,
+    )?)
 }
 
 fn unanswered(error: Error) -> Failure {
@@ -160,33 +160,6 @@ fn unanswered(error: Error) -> Failure {
         Error::BadRequest(why) => Failure::new(Code::Failed, why),
         Error::Unknown => failure(error).hint("give the order again: that does no harm"),
         error => failure(error),
-    }
-}
-
-/// What the connected node knows of nodes and ranges.
-pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
-    let picture = client.picture().await.map_err(|error| match error {
-        error if error.is_unsupported() => Failure::new(
-            Code::Failed,
-            "the node that answers has an older version, which moves nothing",
-        )
-        .hint("upgrade all nodes first"),
-        Error::BadRequest(why) => {
-            Failure::new(Code::NotHealthy, why).hint("`flotilla status` shows what is missing")
-        }
-        error => failure(error),
-    })?;
-    Picture::decode(&picture).ok_or_else(not_understood)
-}
-
-/// The picture for commands that show it beside other things: a sentence if there is none. None: an older node has no picture.
-pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
-    match tokio::time::timeout(GLANCE, client.picture()).await {
-        Ok(Err(error)) if error.is_unsupported() => None,
-        Ok(Ok(picture)) => Picture::decode(&picture).map(Ok),
-        Ok(Err(Error::BadRequest(why))) => Some(Err(why)),
-        Ok(Err(error)) => Some(Err(error.to_string())),
-        Err(_) => Some(Err("the meta group does not answer".to_owned())),
     }
 }
 

@@ -1,7 +1,8 @@
 //! How results look: tables for people, JSON for programs. Pure rendering over rows, and the few lines that print.
 
 use crate::exit::{Code, Failure};
-use crate::options::values::{escape, hex, unhex};
+use crate::options::values::{hex, unhex};
+use crate::service::slow::escape;
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Value, json};
@@ -143,7 +144,7 @@ pub fn print_failure(failure: &Failure, format: Format) {
     if format != Format::Json && colourful {
         text = text.replacen("error:", "\x1b[1;31merror:\x1b[0m", 1);
     }
-    crate::log::say(&text);
+    crate::telemetry::log::say(&text);
 }
 
 /// How writing to stdout ended, once it did.

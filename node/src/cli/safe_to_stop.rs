@@ -3,8 +3,8 @@
 use super::connect::{ConnectArguments, with_client};
 use super::output::{self, Format, json_list};
 use super::survey;
+use crate::balance::health::Verdict;
 use crate::exit::{Code, Failure};
-use crate::health::Verdict;
 use crate::options::values;
 use clap::Args;
 use flotilla_client::Client;

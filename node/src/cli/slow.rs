@@ -7,7 +7,7 @@ use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
 use crate::admin::inquiry::Question;
 use crate::exit::Failure;
-use crate::slow::{Slow, milliseconds};
+use crate::service::slow::{Slow, milliseconds};
 use clap::Args;
 use serde_json::json;
 use std::cmp::Reverse;

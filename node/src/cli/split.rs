@@ -1,8 +1,8 @@
 //! `flotilla range split`: cuts ranges at keys, or one range into parts or where it would be cut by itself.
 
-use super::cluster::bound;
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::range_table::bound;
 use crate::exit::{Code, Failure};
 use clap::{Args, ValueEnum};
 use flotilla_client::{Client, PartRow, SplitBy, SplitOrder, SplitReport};

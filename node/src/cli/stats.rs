@@ -35,7 +35,7 @@ pub(super) enum StatsCommand {
     /// Show the level of the nodes' logs, or change it until they stop.
     LogLevel {
         /// error, warn, info, debug, trace, or per module: info,transport_quic=debug.
-        #[arg(value_parser = crate::log::checked_level)]
+        #[arg(value_parser = crate::telemetry::log::checked_level)]
         filter: Option<String>,
         /// Change it on this node alone.
         #[arg(long, value_name = "ID", requires = "filter")]

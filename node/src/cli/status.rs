@@ -1,15 +1,16 @@
 //! `flotilla status`: the verdict on the cluster's health, with warnings and a few figures.
 
 use super::connect::{ConnectArguments, failure, with_client};
-use super::order::glance;
 use super::output::{self, Format, json_list};
+use super::range_table::listed;
+use super::survey::glance;
 use super::watch::WatchArguments;
-use super::{cluster, inquire, meta, survey};
+use super::{inquire, meta, survey};
 use crate::admin::inquiry::Question;
 use crate::admin::warnings::warnings;
+use crate::balance::health::Verdict;
 use crate::balance::redundancy::outlook;
 use crate::exit::{Code, Failure};
-use crate::health::Verdict;
 use clap::Args;
 use flotilla_client::{Client, ClockRow, ClockVerdict, Status};
 use serde_json::json;
@@ -68,7 +69,7 @@ fn clock_trouble(clocks: &[ClockRow]) -> Option<String> {
     let of = |verdict| clocks.iter().filter(move |clock| clock.verdict == verdict);
     let unclear: Vec<u64> = of(ClockVerdict::Unclear).map(|clock| clock.node).collect();
     if !unclear.is_empty() {
-        let nodes = cluster::listed(&unclear);
+        let nodes = listed(&unclear);
         return Some(format!(
             "those of nodes {nodes} differ, and too few are alike to say which ones are right"
         ));
@@ -157,8 +158,8 @@ fn render(status: &ClusterStatus, output: Format) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::balance::health::scenarios::Cluster;
     use crate::cli::tests::golden;
-    use crate::health::scenarios::Cluster;
     use crate::meta::NodeState;
     use ClockVerdict::{Right, Unclear, Wrong};
 

@@ -3,13 +3,14 @@
 
 use super::connect::failure;
 use super::inquire::understood;
-use super::{meta, order};
+use super::meta;
+use super::meta::not_understood;
 use crate::admin::inquiry::{Question, Silence, Told, Used};
+use crate::admin::legacy_report::{self, LegacyRange};
 use crate::admin::stats::Stats;
+use crate::balance::health::{Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
 use crate::balance::{Health, Picture, Range};
-use crate::exit::Failure;
-use crate::health::legacy::{self, LegacyRange};
-use crate::health::{Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
+use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Query, Settings};
 use flotilla_client::{Client, Error, NodeRow, RangeRow};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ pub(super) async fn verdict(client: &Client) -> Result<Verdict, Failure> {
 
 /// Returns the picture together with a survey, so that orders and explanations see lag and cut links.
 pub(super) async fn surveyed_picture(client: &Client) -> Result<Picture, Failure> {
-    let (picture, facts) = tokio::join!(order::picture(client), facts(client));
+    let (picture, facts) = tokio::join!(picture(client), facts(client));
     let mut picture = picture?;
     picture.facts = Some(Arc::new(facts?));
     Ok(picture)
@@ -68,13 +69,13 @@ async fn ask(client: &Client, fresh: bool) -> Result<Option<Facts>, Failure> {
     let question =
         serde_json::to_vec(&Question::Health { fresh }).expect("plain data always has a JSON form");
     let told = match client.inquire(&question).await {
-        Ok(told) => serde_json::from_slice(&told).map_err(|_| meta::not_understood())?,
+        Ok(told) => serde_json::from_slice(&told).map_err(|_| not_understood())?,
         Err(Error::BadRequest(_)) => return Ok(None),
         Err(error) if error.is_unsupported() => return Ok(None),
         Err(error) => return Err(failure(error)),
     };
     let facts = understood::<Facts>(told).into_values().flatten().next();
-    facts.map(Some).ok_or_else(meta::not_understood)
+    facts.map(Some).ok_or_else(not_understood)
 }
 
 async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
@@ -84,7 +85,7 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
         client.status(),
         client.nodes(),
         client.ranges(),
-        order::glance(client),
+        glance(client),
         stats,
         loads
     );
@@ -146,7 +147,7 @@ fn assemble(
                 .get(&id)
                 .is_some_and(|it| it.ranges.short > least_short && it.barred == 0),
             barred: barred.map(|(id, _)| *id).collect(),
-            ..legacy::report(id, led.collect(), &stats, loads)
+            ..legacy_report::report(id, led.collect(), &stats, loads)
         }
     };
     let mut members: BTreeMap<u64, NodeFacts> = BTreeMap::new();
@@ -205,11 +206,41 @@ fn legacy_ranges(rows: &[RangeRow], picture: &Picture) -> BTreeMap<u64, Range> {
         .collect()
 }
 
+/// How long commands that show more than the picture wait for it.
+pub(super) const GLANCE: Duration = Duration::from_secs(2);
+
+/// What the connected node knows of nodes and ranges.
+pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
+    let picture = client.picture().await.map_err(|error| match error {
+        error if error.is_unsupported() => Failure::new(
+            Code::Failed,
+            "the node that answers has an older version, which moves nothing",
+        )
+        .hint("upgrade all nodes first"),
+        Error::BadRequest(why) => {
+            Failure::new(Code::NotHealthy, why).hint("`flotilla status` shows what is missing")
+        }
+        error => failure(error),
+    })?;
+    Picture::decode(&picture).ok_or_else(not_understood)
+}
+
+/// The picture for commands that show it beside other things: a sentence if there is none. None: an older node has no picture.
+pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
+    match tokio::time::timeout(GLANCE, client.picture()).await {
+        Ok(Err(error)) if error.is_unsupported() => None,
+        Ok(Ok(picture)) => Picture::decode(&picture).map(Ok),
+        Ok(Err(Error::BadRequest(why))) => Some(Err(why)),
+        Ok(Err(error)) => Some(Err(error.to_string())),
+        Err(_) => Some(Err("the meta group does not answer".to_owned())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::balance::health::Counts;
     use crate::balance::orders::tests::cluster;
-    use crate::health::Counts;
 
     fn may_stop(stats: Option<[Stats; 3]>) -> (bool, Vec<u64>) {
         let picture = cluster(3, 3);

@@ -6,7 +6,7 @@ use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
 use crate::admin::inquiry::Question;
 use crate::exit::Failure;
-use crate::top::{Hot, Hottest};
+use crate::service::top::{Hot, Hottest};
 use clap::Args;
 use serde_json::json;
 

@@ -8,17 +8,13 @@
 use crate::cluster::cluster_file::{ClusterFile, Founding, Met};
 use crate::cluster::disk_history::{self, NOT_TOLD, Start, Wrong, short};
 use crate::cluster::recovery;
+use crate::kv::feature_level::CURRENT_LEVEL;
 use crate::meta::Refused;
-use crate::meta::command::FENCING_RULES;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 use transport_quic::{Gate, MUST_END};
-
-/// The newest rules by which this version applies commands. Version c145072 speaks of none: that is 1. A new form of command is used only
-/// once all nodes have its rules (`ClusterFile::use_rules`).
-pub(crate) const RULES: u16 = FENCING_RULES;
 
 /// What a node says of itself in every hello. Fields are only ever appended, and an older version leaves the last ones out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +35,7 @@ impl Introduction {
         Introduction {
             origin,
             file: u128::from_be_bytes(file),
-            rules: RULES,
+            rules: CURRENT_LEVEL,
             starts,
         }
     }
@@ -292,7 +288,7 @@ mod tests {
             let introduction = Introduction {
                 origin,
                 file,
-                rules: RULES,
+                rules: CURRENT_LEVEL,
                 starts: Vec::new(),
             };
             let introduction = introduction.encode();
@@ -318,23 +314,24 @@ mod tests {
         let admission = || admission(directory.path());
         let old = postcard::to_stdvec(&(7_u32, 1_u128)).unwrap();
         let starts: [Start; 0] = [];
-        let new =
-            |file| postcard::to_stdvec(&(7_u32, file, RULES, &starts[..], "a field of tomorrow")).unwrap();
+        let new = |file| {
+            postcard::to_stdvec(&(7_u32, file, CURRENT_LEVEL, &starts[..], "a field of tomorrow")).unwrap()
+        };
         let first = admission();
         assert_eq!(first.admit(NodeId(2), 1, &old), Ok(()));
         assert_eq!(first.admit(NodeId(3), 1, &new(2_u128)), Ok(()));
         assert!(
-            !first.cluster_file.use_rules(RULES),
+            !first.cluster_file.use_rules(CURRENT_LEVEL),
             "node 2 would not understand"
         );
         assert_eq!(first.admit(NodeId(2), 2, &new(1_u128)), Ok(()));
         assert_eq!(first.admit(NodeId(2), 3, &old), Ok(()), "nothing was used yet");
         assert_eq!(first.admit(NodeId(2), 4, &new(1_u128)), Ok(()));
-        assert!(first.cluster_file.use_rules(RULES));
+        assert!(first.cluster_file.use_rules(CURRENT_LEVEL));
         for admission in [first, admission()] {
             let why = admission.admit(NodeId(2), 5, &old).unwrap_err();
             assert!(why.contains("older version"), "{why}");
-            assert!(admission.cluster_file.use_rules(RULES));
+            assert!(admission.cluster_file.use_rules(CURRENT_LEVEL));
         }
     }
 

@@ -3,7 +3,7 @@
 //! its own advertised address and asks which node answers there.
 
 use super::addresses::{Endpoint, addresses_of, resolve};
-use super::founder::{Question, ask};
+use super::messages::{Question, ask};
 use crate::exit::{Code, Failure};
 use flotilla_client::{NodeRow, Tls};
 use multiraft::NodeId;

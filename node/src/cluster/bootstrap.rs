@@ -3,8 +3,8 @@
 
 use crate::cluster::admission;
 use crate::cluster::cluster_file::{ClusterFile, Founding};
-use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::options::NodeOptions;
 use multiraft::host::{Metrics, Raft};
 use multiraft::{Birth, Index, NodeId, RestoredGroup};

@@ -10,20 +10,19 @@ use crate::apply::Expiries;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::fitness::Fitness;
 use crate::cluster::heartbeats::Heartbeats;
-use crate::cluster::live_peers;
+use crate::cluster::{expiry, live_peers};
 use crate::meta::fault::Fault;
-use crate::metrics::Metrics;
 use crate::pace::confirmation::{Confidence, Confirmation, Evidence};
 use crate::pace::shown_ahead;
-use crate::ranges::upkeep;
 use crate::service::Service;
+use crate::telemetry::metrics::Metrics;
 use crate::view::View;
 use flotilla_client::{ClockRow, ClockVerdict};
 use multiraft::host::HostClock;
 use multiraft::{Clock, GroupId, NodeId, Stamp};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use transport_quic::Transport;
@@ -45,12 +44,6 @@ const FRESH: Duration = Duration::from_secs(5);
 const TOOK_MAX: Duration = Duration::from_secs(1);
 /// How often a node that waits for a confirmed time checks its timeout.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Milliseconds since 1970; 0 before.
-pub(crate) fn wall_clock() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).expect("millions of years from now")
-}
 
 /// Returns the number of nodes in the cluster as far as `node` knows, including itself.
 pub(crate) fn cluster_size(cluster_file: &ClusterFile, node: NodeId) -> usize {
@@ -199,7 +192,7 @@ impl Clocks {
         self.wait_for_time().await;
         tokio::select! {
             () = self.watch() => {}
-            () = upkeep::expire(&self.expiries, self.clock, &self.view, &self.service) => {}
+            () = expiry::expire(&self.expiries, self.clock, &self.view, &self.service) => {}
         }
     }
 

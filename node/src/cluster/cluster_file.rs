@@ -2,13 +2,13 @@
 //! JSON file, replaced whole: a crash leaves the old text or the new one. It does not say who is a member of which group: that is
 //! in the store.
 
-use crate::cluster::admission::RULES;
 use crate::cluster::disk_history::{STARTS_MAX, Start, short};
-use crate::cluster::join::Welcome;
+use crate::cluster::messages::Welcome;
 use crate::cluster::placement::Placement;
-use crate::cluster::recovery::{self, Unfinished};
-use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
+use crate::kv::feature_level::CURRENT_LEVEL;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::record::is_declared_lost;
 use crate::meta::{News, NodeRecord, NodeState};
 use crate::options::NodeOptions;
 use crate::options::values::{hex, unhex};
@@ -153,7 +153,7 @@ impl Notes {
 
     fn declare_lost(&mut self, node: u64) {
         let met = self.met.entry(node).or_insert_with(|| Met::of(0, 0));
-        (met.incarnation, met.rules) = (LOST, RULES);
+        (met.incarnation, met.rules) = (LOST, CURRENT_LEVEL);
         met.starts.clear();
     }
 
@@ -162,7 +162,7 @@ impl Notes {
         if node.state == NodeState::Left {
             self.left.insert(node.member.node.0);
         }
-        if recovery::is_declared_lost(node.state, &node.member.labels) {
+        if is_declared_lost(node.state, &node.member.labels) {
             self.declare_lost(node.member.node.0);
         }
         let Some(file) = node.file else { return };
@@ -269,7 +269,7 @@ impl ClusterFile {
         if let Some(why) = notes.given_up {
             return Err(Failure::new(Code::Identity, why).hint(EMPTY_IT));
         }
-        if notes.rules > RULES {
+        if notes.rules > CURRENT_LEVEL {
             let message = "a newer version of flotilla ran here, and its logs have commands that this one does not know";
             return Err(Failure::new(Code::NewerFormat, message).hint("start the newer version"));
         }
@@ -312,7 +312,7 @@ impl ClusterFile {
 
     fn unwritten(&self, error: &io::Error) -> Failure {
         let message = format!("cannot write {}: {error}", self.path.display());
-        crate::start::disk::refused(&self.path, message, error)
+        crate::exit::directory::refused(&self.path, message, error)
     }
 
     /// Whether commands that need these rules may be proposed: all known nodes have them. From the first yes on they are in
@@ -754,6 +754,15 @@ fn save(path: &Path, notes: &Notes) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
+/// The work that a recovery leaves to the running node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unfinished {
+    /// The recovery has used ids below this one, so the meta group must not grant them.
+    pub(crate) next_id: u64,
+    /// Ranges that no longer exist. They have no leader that could end their operations.
+    pub(crate) removed: BTreeSet<u64>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -795,10 +804,10 @@ mod tests {
         let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         cluster_file.begin(1, 0).unwrap();
         assert_eq!(format(), 1, "it may go back as long as nothing new was used");
-        assert!(cluster_file.use_rules(RULES));
+        assert!(cluster_file.use_rules(CURRENT_LEVEL));
         assert_eq!(format(), 2);
         let again = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
-        assert_eq!(again.needed_rules(), RULES);
+        assert_eq!(again.needed_rules(), CURRENT_LEVEL);
     }
 
     #[test]
@@ -831,9 +840,12 @@ mod tests {
         cluster_file
             .change(|notes| drop(notes.met.insert(2, old(7))))
             .unwrap();
-        assert!(!cluster_file.all_have(RULES, Duration::ZERO) && cluster_file.all_have(RULES, GONE_AFTER));
+        assert!(
+            !cluster_file.all_have(CURRENT_LEVEL, Duration::ZERO)
+                && cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER)
+        );
         cluster_file.meet(NodeId(2), old(7));
-        assert!(!cluster_file.all_have(RULES, GONE_AFTER), "it is there");
+        assert!(!cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER), "it is there");
     }
 
     #[test]
@@ -841,16 +853,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         let old = || Met {
-            rules: RULES - 1,
+            rules: CURRENT_LEVEL - 1,
             ..Met::of(7, 1)
         };
         cluster_file
             .change(|notes| drop(notes.met.insert(2, old())))
             .unwrap();
         cluster_file.meet(NodeId(2), old());
-        assert!(!cluster_file.use_rules(RULES));
+        assert!(!cluster_file.use_rules(CURRENT_LEVEL));
         cluster_file.change(|notes| notes.left.extend([2])).unwrap();
-        assert!(cluster_file.use_rules(RULES));
+        assert!(cluster_file.use_rules(CURRENT_LEVEL));
     }
 
     #[test]

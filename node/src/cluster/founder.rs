@@ -20,30 +20,12 @@
 use super::addresses::Endpoint;
 use super::cluster_file::{ClusterFile, Founding};
 use super::join::Joins;
-use flotilla_client::{Client, Error, Tls};
+use super::messages::{Question, Vote, ask, encode};
+use flotilla_client::{Error, Tls};
 use multiraft::NodeId;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::task::JoinSet;
-
-/// A question to a node that belongs to no cluster. It is sent as JSON in `Request::Inquire`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "ask", rename_all = "camelCase")]
-pub(crate) enum Question {
-    /// Asks only for the node's ID.
-    Identify,
-    /// Asks the node to support this candidate.
-    Support { candidate: u64 },
-}
-
-/// The answer to a [`Question`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Vote {
-    pub(super) node: u64,
-    /// The node that it supports, which is itself if it is a candidate.
-    supports: Option<u64>,
-}
 
 /// What a candidate finds at one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,15 +214,6 @@ async fn find(endpoint: &Endpoint, tls: &Tls, question: Question) -> Finding {
         }
         Err(_) => Finding::Silent,
     }
-}
-
-/// Returns the answer of a node that belongs to no cluster, or `None` if there is no such answer.
-pub(super) async fn ask(client: &Client, question: Question) -> Option<Vote> {
-    serde_json::from_slice(&client.inquire(&encode(question)).await.ok()?).ok()
-}
-
-fn encode(question: Question) -> Vec<u8> {
-    serde_json::to_vec(&question).expect("plain data always has a JSON form")
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 
 use super::{ANSWER_TIMEOUT, live_peers};
 use crate::apply::Expiries;
-use crate::cluster::admission::RULES;
-use crate::cluster::clocks::wall_clock;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::fitness::{Condition, Fitness};
+use crate::kv::feature_level::CURRENT_LEVEL;
+use crate::time::wall_clock;
 use bytes::Bytes;
 use multiraft::NodeId;
 use multiraft::host::HostClock;
@@ -95,7 +95,7 @@ impl Heartbeater {
         let ours = Heartbeat {
             clock: wall_clock(),
             record: self.store.upgrade().map_or(0, |store| store.last_record()),
-            rules: RULES,
+            rules: CURRENT_LEVEL,
             needed: self.cluster_file.needed_rules(),
             time: self.expiries.time(self.host_clock),
         };
@@ -250,8 +250,8 @@ mod tests {
         let theirs = Heartbeat {
             clock: 1,
             record: 2,
-            rules: RULES,
-            needed: RULES,
+            rules: CURRENT_LEVEL,
+            needed: CURRENT_LEVEL,
             time: 1,
         };
         heartbeater.cluster_file.meet(NodeId(2), Met::of(7, 1));
@@ -263,13 +263,13 @@ mod tests {
         let answer = heartbeater.answer(NodeId(2), &question).expect("a heartbeat");
         assert_eq!(
             Heartbeat::decode(&answer).map(|(ours, _)| ours.rules),
-            Some(RULES)
+            Some(CURRENT_LEVEL)
         );
         let met = heartbeater.cluster_file.met(NodeId(2)).expect("it was met");
         assert_eq!(met.record, 2, "an older copy of its disk is known by that");
         assert_eq!(
             heartbeater.cluster_file.needed_rules(),
-            RULES,
+            CURRENT_LEVEL,
             "older nodes are kept out here, too"
         );
         let longer = [&question[..], b"a field of tomorrow"].concat();

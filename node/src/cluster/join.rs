@@ -2,13 +2,14 @@
 //! group's to decide.
 
 use crate::cluster::addresses::{Endpoint, NoAnswer, Unresolved, addresses_of, resolve};
-use crate::cluster::admission::RULES;
 use crate::cluster::advertise::{Advertised, Occupant};
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::disk_history::Rejection;
+use crate::cluster::messages::Welcome;
 use crate::exit::{Code, Failure};
-use crate::meta::encoding::Described;
-use crate::meta::{Failed, Member, MetaClient, NodeRecord, Refused};
+use crate::kv::feature_level::CURRENT_LEVEL;
+use crate::meta::{Failed, Member, NodeRecord, Refused};
+use crate::meta_client::MetaClient;
 use crate::options::NodeOptions;
 use bytes::Bytes;
 use flotilla_client::protocol::Status;
@@ -50,24 +51,13 @@ pub(crate) enum Reception {
     Later(String),
 }
 
-/// What a node needs to know of a cluster that it has joined.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Welcome {
-    /// What all its nodes introduce themselves with.
-    pub(crate) origin: u32,
-    /// Its nodes.
-    pub(crate) nodes: Vec<NodeRecord>,
-    /// Where the meta group lives.
-    pub(crate) meta: Described,
-}
-
 impl Newcomer {
     /// A node with this file.
     pub(crate) fn of(file: [u8; 16], member: Member) -> Newcomer {
         Newcomer {
             file: u128::from_be_bytes(file),
             member,
-            rules: RULES,
+            rules: CURRENT_LEVEL,
         }
     }
 

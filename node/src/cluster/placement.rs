@@ -1,7 +1,7 @@
 //! What a new cluster begins with: its ranges and where their replicas live, computed alike by every node from the same
 //! options. What becomes of them later is not known here. Pure.
 
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{Birth, EntryId, GroupId, NodeId, ReplicaId};
 use std::collections::BTreeSet;

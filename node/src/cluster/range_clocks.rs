@@ -4,7 +4,7 @@
 use super::clocks::{Clocks, WRONG_MS};
 use crate::kv::Command;
 use crate::kv::clock_repair::Repair;
-use crate::meta::command::FENCING_RULES;
+use crate::kv::feature_level::FENCING_LEVEL;
 use crate::pace::confirmation::Confidence;
 use crate::service::{Kind, Request, Target, ask};
 use bytes::Bytes;
@@ -71,7 +71,7 @@ impl Clocks {
             if !ranges.contains(&wrong.range) || wrong.is_repairing {
                 continue;
             }
-            if !self.service.allows(FENCING_RULES) {
+            if !self.service.allows(FENCING_LEVEL) {
                 return Err(
                     "some nodes run an older version, which cannot repair a clock. Upgrade all nodes first"
                         .to_owned(),

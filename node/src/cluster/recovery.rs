@@ -5,13 +5,12 @@
 
 use crate::cluster::cluster_file::ClusterFile;
 use crate::meta::limits::GRANT_IDS_MAX;
-use crate::meta::{Command, Ending, Failed, Fleet, MetaClient, NodeState, OperationState};
+use crate::meta::record::{LOST_LABEL, is_out};
+use crate::meta::{Command, Ending, Failed, Fleet, NodeState, OperationState};
+use crate::meta_client::MetaClient;
 use multiraft::NodeId;
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// The label that marks a leaving node as declared lost. Nodes that join later, and the command line, learn it from this label.
-pub(crate) const LOST_LABEL: &str = "declared-lost-by";
 const LOST_LABEL_VALUE: &str = "debug-recover";
 
 /// The most blocks of ids that the meta group skips for one recovery. Each block takes an entry in its log.
@@ -21,24 +20,6 @@ const SKIPPED_BLOCKS_MAX: u64 = 1 << 20;
 pub(crate) fn blocks_between(from: u64, to: u64) -> Option<u64> {
     let blocks = to.saturating_sub(from).div_ceil(GRANT_IDS_MAX);
     (blocks <= SKIPPED_BLOCKS_MAX).then_some(blocks)
-}
-
-/// The work that a recovery leaves to the running node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Unfinished {
-    /// The recovery has used ids below this one, so the meta group must not grant them.
-    pub(crate) next_id: u64,
-    /// Ranges that no longer exist. They have no leader that could end their operations.
-    pub(crate) removed: BTreeSet<u64>,
-}
-
-/// Returns `true` if the meta group's record of a node says that a recovery declared it lost.
-pub(crate) fn is_declared_lost(state: NodeState, labels: &BTreeMap<String, String>) -> bool {
-    is_out(state) && labels.contains_key(LOST_LABEL)
-}
-
-fn is_out(state: NodeState) -> bool {
-    matches!(state, NodeState::Leaving | NodeState::Left)
 }
 
 /// Returns the message for a lost node that has been started again.

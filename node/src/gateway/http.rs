@@ -2,8 +2,8 @@
 //! reach.
 
 use super::page::{self, Page};
-use crate::health::{Health, Kind, Report};
-use crate::metrics::Metrics;
+use crate::telemetry::checks::{Health, Kind, Report};
+use crate::telemetry::metrics::Metrics;
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -74,8 +74,8 @@ async fn readyz(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Respon
 }
 
 async fn update_verdict(pages: &Pages) {
-    if let Some(overview) = &pages.page.overview {
-        overview.monitor.recent().await;
+    if let Some(source) = &pages.page.source {
+        source.clone().refresh_verdict().await;
     }
 }
 
@@ -131,7 +131,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Identity;
+    use crate::telemetry::metrics::Identity;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     async fn ask(address: SocketAddr, path: &str) -> String {

@@ -6,13 +6,10 @@
 mod answers;
 mod commands;
 
-pub(crate) use answers::refused;
-
-use crate::kv;
-use crate::meta;
 use crate::options::RequestLimits;
+use crate::service::top::Top;
 use crate::service::{self, Caller, Kind, Service, Source, Target};
-use crate::top::Top;
+use crate::{kv, meta};
 use bytes::Bytes;
 use commands::{Asked, Body};
 use flotilla_client::limits::{BATCH_OPERATIONS_MAX, TTL_MS_MAX};

@@ -3,7 +3,6 @@
 //! It shows keys, so by default it is served only to the node's own machine, even if the port is open for Prometheus.
 //! The host that a browser names is checked, too: any web site can make its own name stand for a loopback address.
 
-use crate::admin::Overview;
 use crate::options::PageAccess;
 use axum::Router;
 use axum::extract::{ConnectInfo, RawQuery, Request, State};
@@ -13,17 +12,35 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// A JSON document that is being prepared. It resolves to `None` if the node cannot provide it.
+pub(crate) type PendingJson = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
+
+/// Provides the JSON documents that the page shows.
+pub(crate) trait PageSource: Send + Sync {
+    /// Returns the nodes, the health and the operations of the cluster.
+    fn cluster(self: Arc<Self>) -> PendingJson;
+    /// Waits briefly until the verdict on the cluster's health is up to date.
+    fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    /// Returns the table of ranges.
+    fn ranges(self: Arc<Self>) -> PendingJson;
+    /// Returns the slow requests and the hot keys.
+    fn requests(self: Arc<Self>) -> PendingJson;
+    /// Returns the heat map of the last hours if `of_hours` is set, or else of the last minutes. May block.
+    fn heat(&self, of_hours: bool) -> String;
+}
 
 /// What the page shows, and to whom. The default one has nothing to show.
 #[derive(Clone, Default)]
 pub struct Page {
     pub(crate) access: PageAccess,
     /// None: the node belongs to no cluster yet.
-    pub(crate) overview: Option<Arc<Overview>>,
+    pub(crate) source: Option<Arc<dyn PageSource>>,
 }
 
 pub(super) fn routes(page: Page) -> Router {
@@ -49,7 +66,7 @@ pub(super) fn routes(page: Page) -> Router {
         .route("/ui/heat.json", get(heat))
         .route("/ui/requests.json", get(requests))
         .route_layer(from_fn_with_state(page.access, guard))
-        .with_state(page.overview)
+        .with_state(page.source)
 }
 
 async fn guard(
@@ -95,30 +112,30 @@ fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'s
     }
 }
 
-type Shown = State<Option<Arc<Overview>>>;
+type Shown = State<Option<Arc<dyn PageSource>>>;
 
-async fn cluster(State(overview): Shown) -> Response {
-    let Some(overview) = overview else {
+async fn cluster(State(source): Shown) -> Response {
+    let Some(source) = source else {
         return json(None);
     };
-    json(overview.cluster_json().await)
+    json(source.cluster().await)
 }
 
-async fn ranges(State(overview): Shown) -> Response {
-    let Some(overview) = overview else {
+async fn ranges(State(source): Shown) -> Response {
+    let Some(source) = source else {
         return json(None);
     };
-    json(overview.ranges_json().await)
+    json(source.ranges().await)
 }
 
-async fn requests(State(overview): Shown) -> Response {
-    let Some(overview) = overview else {
+async fn requests(State(source): Shown) -> Response {
+    let Some(source) = source else {
         return json(None);
     };
-    json(Some(overview.requests_json().await))
+    json(source.requests().await)
 }
 
-async fn heat(State(overview): Shown, RawQuery(query): RawQuery) -> Response {
+async fn heat(State(source): Shown, RawQuery(query): RawQuery) -> Response {
     let of_hours = match query.as_deref() {
         None | Some("span=minutes") => false,
         Some("span=hours") => true,
@@ -126,7 +143,7 @@ async fn heat(State(overview): Shown, RawQuery(query): RawQuery) -> Response {
             return (StatusCode::BAD_REQUEST, "ask for ?span=minutes or ?span=hours\n").into_response();
         }
     };
-    let write = move || Some(overview?.heat_json(of_hours).to_string());
+    let write = move || Some(source?.heat(of_hours));
     json(tokio::task::spawn_blocking(write).await.ok().flatten())
 }
 

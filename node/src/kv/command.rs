@@ -14,10 +14,6 @@ use std::fmt;
 /// First byte of every command and query. Others are refused: an older node must not guess.
 pub(crate) const FORMAT: u8 = 1;
 
-/// The first rules that have `Command::Exec` and what follows it. A node that does not know a command does nothing for it where
-/// others do something, so what the first version did not have is proposed only where all nodes have its rules (`Service::allows`).
-pub const EXEC_RULES: u16 = 2;
-
 /// Borrowed bytes, encoded as one block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slice<'a>(pub &'a [u8]);

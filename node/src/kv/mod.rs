@@ -11,6 +11,7 @@ pub mod clock_repair;
 pub mod command;
 mod draft;
 pub mod expiring;
+pub mod feature_level;
 pub mod float;
 pub mod glob;
 pub mod growth;

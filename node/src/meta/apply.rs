@@ -1,6 +1,9 @@
 //! Applies commands to the meta group's rows. Deterministic: the same entries in the same order give the same rows and
 //! answers on every replica, however they are cut into batches. Time is the group clock: the largest stamp applied.
 
+mod conditional;
+pub(crate) mod maintenance;
+
 use super::answer::{Answer, Refused};
 use super::command::{Command, Reported};
 use super::encoding::Described;

@@ -3,17 +3,11 @@
 use super::condition::Condition;
 use super::encoding::{self, Described, Undecodable, group_id, node_id};
 use super::record::{Ending, JournalKind, Member, NodeState, OperationKind, Planned, Settings};
+use crate::kv::feature_level::{BASE_LEVEL, FENCING_LEVEL, PLACEMENT_LEVEL};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// The rules that a node needs to apply what moves replicas (`cluster/admission.rs`).
-pub const PLACEMENT_RULES: u16 = 3;
-
-/// The rules that a node needs for fenced forwarded writes, conditional orders and the repair of a range's
-/// clock (`cluster/admission.rs`).
-pub const FENCING_RULES: u16 = 4;
 
 /// A write. Variants are only ever appended: their order is the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,7 +161,7 @@ impl Command {
             Command::Conditional { .. }
             | Command::Maintain { .. }
             | Command::EndMaintenance { .. }
-            | Command::Stay { .. } => return FENCING_RULES,
+            | Command::Stay { .. } => return FENCING_LEVEL,
             Command::Begin(Planned { kind, .. })
             | Command::Record {
                 planned: Planned { kind, .. },
@@ -182,7 +176,7 @@ impl Command {
             | Command::Merged { .. } => true,
             _ => false,
         };
-        if is_new { PLACEMENT_RULES } else { 0 }
+        if is_new { PLACEMENT_LEVEL } else { BASE_LEVEL }
     }
 
     /// Whether a client may send it for an operator. The others are what nodes tell of themselves.

@@ -1,7 +1,7 @@
 //! How meta's commands, queries and answers become bytes: a format byte and postcard, refused when bytes are left over.
 //! And how ids and descriptors, which know no serde, take part.
 
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

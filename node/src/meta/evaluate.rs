@@ -1,8 +1,8 @@
 //! Evaluates queries against the meta group's applied rows. Changes nothing.
 
 use super::answer::{Answer, Fleet, KnownRange, News, Overview, Placement, Refused, Summary};
+use super::apply::maintenance;
 use super::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
-use super::maintenance;
 use super::query::Query;
 use super::record::{JournalEntry, Operation};
 use super::rows::{self, Ledger, Table};

@@ -8,7 +8,7 @@ use super::{
     NodeRecord, NodeState, Operation, OperationKind, OperationState, Overview, Placement, Planned, Query,
     Refused, Reported, Settings, Summary, evaluate,
 };
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -177,7 +177,7 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-/// Returns the commands that need `FENCING_RULES`.
+/// Returns the commands that need `FENCING_LEVEL`.
 fn conditional_commands() -> Vec<Command> {
     let node = NodeId(3);
     let maintain = Command::Maintain {

@@ -1,6 +1,7 @@
 //! Every limit of the meta group's state, and the relations between them. All are part of the deterministic behaviour:
 //! changing one needs a new command format.
 
+use std::time::Duration;
 /// Nodes of a cluster, those that left included.
 pub const NODES_MAX: u64 = 1024;
 /// Ids in one block.
@@ -34,3 +35,9 @@ const _: () = assert!(REPORT_RANGES_MAX > 0 && PAGE_ROWS_MAX as usize >= REPORT_
 const _: () = assert!(WORD_BYTES_MAX <= TEXT_BYTES_MAX);
 const _: () =
     assert!(GRANT_IDS_MAX.is_power_of_two() && OPERATIONS_MAX > 0 && JOURNAL_ENTRIES_MAX > OPERATIONS_MAX);
+
+/// A freeze that lasts this long is reported as a problem. A merge normally takes less than a second.
+pub const LONG_FREEZE: Duration = Duration::from_secs(10);
+
+/// A larger range is not merged: its keys could not be used for too long, for all its rows go through the log.
+pub const MERGED_BYTES_MAX: u64 = 32 << 20;

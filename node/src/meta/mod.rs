@@ -1,5 +1,5 @@
 //! The meta group: which nodes there are, which ranges, who was given which ids, what is under way, and why.
-//! Pure but for `client` and `due`: no tokio, redb, clock or rng. It sees its rows through `kv::State`, time as stamps.
+//! Pure: no tokio, redb, clock or rng. It sees its rows through `kv::State`, time as stamps.
 //!
 //! *The authority for a range is its own group.* The map here is what leaders reported, ordered by generation: it may
 //! have gaps and be late, and no data group needs it to read, write, elect or split.
@@ -15,18 +15,16 @@
 
 pub mod answer;
 mod apply;
-pub mod client;
 pub mod command;
 pub mod condition;
-mod due;
+pub mod descriptor;
 pub mod encoding;
 mod evaluate;
+mod failed;
 pub mod fault;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-pub mod ids;
 pub mod limits;
-mod maintenance;
 mod map;
 mod nodes;
 mod operations;
@@ -36,12 +34,10 @@ mod rows;
 
 pub use answer::{Answer, Fleet, KnownRange, News, Overview, Placement, Refused, Summary};
 pub use apply::Applier;
-pub use client::{Failed, MetaClient};
 pub use command::{Command, Reported};
 pub use condition::Condition;
-pub use due::Due;
 pub use evaluate::evaluate;
-pub use ids::Ids;
+pub use failed::Failed;
 pub(crate) use map::{contents, generations};
 pub use query::Query;
 pub use record::{

@@ -343,3 +343,15 @@ impl fmt::Display for Settings {
         })
     }
 }
+
+/// The label that marks a leaving node as declared lost. Nodes that join later, and the command line, learn it from this label.
+pub(crate) const LOST_LABEL: &str = "declared-lost-by";
+
+/// Returns `true` if the meta group's record of a node says that a recovery declared it lost.
+pub(crate) fn is_declared_lost(state: NodeState, labels: &BTreeMap<String, String>) -> bool {
+    is_out(state) && labels.contains_key(LOST_LABEL)
+}
+
+pub(crate) fn is_out(state: NodeState) -> bool {
+    matches!(state, NodeState::Leaving | NodeState::Left)
+}

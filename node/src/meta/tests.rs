@@ -5,7 +5,7 @@ use super::encoding::Described;
 use super::limits::{ENDED_OPERATIONS_MAX, GRANT_IDS_MAX, JOURNAL_ENTRIES_MAX, REPORT_RANGES_MAX};
 use super::rows::{GroupRow, Table};
 use super::*;
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
 use proptest::prelude::*;

@@ -223,31 +223,6 @@ pub fn hex(bytes: &[u8]) -> String {
         })
 }
 
-/// Printable text stays; control characters, backslashes and whatever is not UTF-8 are written as escapes.
-pub fn escape(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '\\' => text.push_str("\\\\"),
-                '\n' => text.push_str("\\n"),
-                '\r' => text.push_str("\\r"),
-                '\t' => text.push_str("\\t"),
-                c if c.is_control() => escape_bytes(c.encode_utf8(&mut [0; 4]).as_bytes(), &mut text),
-                c => text.push(c),
-            }
-        }
-        escape_bytes(chunk.invalid(), &mut text);
-    }
-    text
-}
-
-fn escape_bytes(bytes: &[u8], text: &mut String) {
-    for byte in bytes {
-        text.push_str(&format!("\\x{byte:02x}"));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

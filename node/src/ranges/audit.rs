@@ -2,12 +2,12 @@
 //! found. How states are compared, and who is right, is `audit`'s business.
 
 use crate::apply::{Audits, Finding};
-use crate::audit::{Answer, PIECE_BYTES, Step, Verdict};
-use crate::cluster::clocks::wall_clock;
 use crate::kv::Slice;
-use crate::metrics::Metrics;
 use crate::options::AuditOptions;
+use crate::range_ops::audit::{Answer, PIECE_BYTES, Step, Verdict};
 use crate::service::{self, Kind, Request, Service, Target};
+use crate::telemetry::metrics::Metrics;
+use crate::time::wall_clock;
 use crate::view::View;
 use bytes::Bytes;
 use multiraft::host::Intake;

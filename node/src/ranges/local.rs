@@ -6,7 +6,7 @@ use crate::cluster::usage::Notes;
 use crate::cluster::{gossip, live_peers};
 use crate::meta::fault::Fault;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
-use crate::ranges::space_rejections::SpaceRejections;
+use crate::view::space_rejections::SpaceRejections;
 use multiraft::host::{Failure, Rafts};
 use multiraft::{GroupId, MemberChange, NodeId, ReplicaId, Status};
 use std::collections::BTreeSet;

@@ -6,10 +6,10 @@
 
 use crate::kv::answer::is_wrong_range;
 use crate::kv::{Query, Slice};
-use crate::merge::{Answer, Export, MERGED_BYTES_MAX, Merge, Refused};
-use crate::meta::MetaClient;
 use crate::meta::encoding::Described;
-use crate::meta::limits::PAGE_ROWS_MAX;
+use crate::meta::limits::{MERGED_BYTES_MAX, PAGE_ROWS_MAX};
+use crate::meta_client::MetaClient;
+use crate::range_ops::merge::{Answer, Export, Merge, Refused};
 use crate::service::{Kind, Request, Service, Target, ask};
 use crate::view::View;
 use bytes::Bytes;
@@ -290,8 +290,8 @@ impl Remover {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::descriptor::RangeDescriptor;
     use crate::kv::split::Totals;
+    use crate::meta::descriptor::RangeDescriptor;
     use crate::service::RangeRoute;
     use multiraft::Ticket;
     use std::collections::BTreeMap;

@@ -4,15 +4,14 @@
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::disk_history::Rejection;
-use crate::cluster::gossip;
-use crate::cluster::live_peers;
-use crate::cluster::recovery;
-use crate::descriptor::RangeDescriptor;
+use crate::cluster::{gossip, live_peers, recovery};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::encoding::Described;
 use crate::meta::{
-    Addresses, Command, Due, Failed, Fleet, Ids, KnownRange, Member, MetaClient, NodeRecord, NodeState,
-    Placement, Refused, Reported,
+    Addresses, Command, Failed, Fleet, KnownRange, Member, NodeRecord, NodeState, Placement, Refused,
+    Reported,
 };
+use crate::meta_client::{Due, Ids, MetaClient};
 use crate::options::NodeOptions;
 use crate::view::View;
 use multiraft::{GroupId, NodeId};
@@ -382,7 +381,7 @@ fn rejection(links: &[LinkStats], wanted: Rejection) -> Option<&str> {
 
 /// Another file holds this node's id, or this file another node's: whatever it says makes others believe what is not so.
 fn leave(node: NodeId, why: &str) -> ! {
-    crate::log::exit(
+    crate::telemetry::log::exit(
         ExitReason::Identity,
         format!("the cluster refuses this node ({}): {why}", node.0),
     )

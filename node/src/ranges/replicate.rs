@@ -6,14 +6,14 @@
 //! Missing replicas are added without a scheduler, so that a cluster grows whatever its versions are. Without a quorum of the meta group
 //! nothing begins.
 
-use crate::merge::MERGED_BYTES_MAX;
+use crate::balance::steps::{Nodes, Places, Step, carry_out, complete, fence};
+use crate::meta::limits::MERGED_BYTES_MAX;
 use crate::meta::{
-    Due, Ending, Failed, Fleet, MetaClient, NodeState, Operation, OperationKind, OperationState, Placement,
-    Planned, Refused,
+    Ending, Failed, Fleet, NodeState, Operation, OperationKind, OperationState, Placement, Planned, Refused,
 };
+use crate::meta_client::{Due, MetaClient};
 use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::{Merger, Stopped};
-use crate::ranges::steps::{Nodes, Places, Step, carry_out, complete, fence};
 use crate::view::View;
 use multiraft::host::Failure;
 use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Sending, Status};

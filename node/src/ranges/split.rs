@@ -2,13 +2,13 @@
 //! proposes. If a range has changed meanwhile, it looks again. Whether a range may be split there is decided when the command is
 //! applied.
 
-use crate::descriptor::RangeDescriptor;
-use crate::gateway::native::refused;
 use crate::kv::{Answer, Query, Slice};
-use crate::meta::Ids;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta_client::Ids;
+use crate::range_ops::split::{self, Part, Refused, Split, border};
 use crate::ranges::split_journal::{Reason, SplitJournal};
+use crate::rejection::refused;
 use crate::service::{Kind, Request, Service, Target, ask};
-use crate::split::{self, Part, Refused, Split, border};
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_client::protocol::{PartRow, Rejection, SplitReport};

@@ -9,13 +9,13 @@
 //! Also finds the halves of a range's load for whoever orders a split by load, and spreads the parts of all splits over nodes.
 
 use crate::apply::{Load, Loads};
-use crate::descriptor::RangeDescriptor;
-use crate::metrics::{Metrics, SplitWhy};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::options::SplitOptions;
+use crate::range_ops::split::halves::{ENOUGH, Indivisible, halve};
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::split::{At, Order, Splitter};
 use crate::ranges::split_journal::Reason;
-use crate::split::halves::{ENOUGH, Indivisible, halve};
+use crate::telemetry::metrics::{Metrics, SplitWhy};
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_client::protocol::{Rejection, SplitReport};

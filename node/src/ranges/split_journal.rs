@@ -1,9 +1,10 @@
 //! Reports splits that were done: to the metrics and the log of this node at once, to the meta group as soon as it can be
 //! reached. Nothing waits for the meta group. When it has no quorum for long, later reports are only in this node's log lines.
 
-use crate::descriptor::RangeDescriptor;
-use crate::meta::{Failed, MetaClient, OperationKind, Planned};
-use crate::metrics::{Metrics, SplitWhy};
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::{Failed, OperationKind, Planned};
+use crate::meta_client::MetaClient;
+use crate::telemetry::metrics::{Metrics, SplitWhy};
 use multiraft::{GroupId, NodeId};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use super::limits::WHOLE_BYTES_MAX;
 use super::*;
-use crate::descriptor::RangeDescriptor;
-use crate::merge::Merge;
-use crate::metrics::Identity;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::range_ops::merge::Merge;
+use crate::telemetry::metrics::Identity;
 use multiraft::ReplicaId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -259,8 +259,8 @@ impl Cluster {
 #[test]
 fn a_write_from_a_lost_link_does_not_follow_a_later_write_in_the_same_term() {
     for (rules, log) in [
-        (FENCING_RULES, &["second"][..]),
-        (FENCING_RULES - 1, &["second", "first"]),
+        (FENCING_LEVEL, &["second"][..]),
+        (FENCING_LEVEL - 1, &["second", "first"]),
     ] {
         let mut cluster = Cluster::new(rules);
         let late = cluster.abandon_write();
@@ -272,7 +272,7 @@ fn a_write_from_a_lost_link_does_not_follow_a_later_write_in_the_same_term() {
 
 #[test]
 fn a_late_write_is_rejected_when_its_leader_leads_again() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     let late = cluster.abandon_write();
     cluster.elect(3);
     cluster.write(1, "second");
@@ -285,7 +285,7 @@ fn a_late_write_is_rejected_when_its_leader_leads_again() {
 fn a_late_write_is_rejected_after_its_range_absorbed_a_neighbour() {
     let absorb = Merge::Absorb { attempt: 1, parts: 0 }.encode();
     for proposer in [2, 5] {
-        let mut cluster = Cluster::new(FENCING_RULES);
+        let mut cluster = Cluster::new(FENCING_LEVEL);
         let late = cluster.abandon_write();
         cluster.write(proposer, absorb.clone());
         cluster.deliver_late(late);
@@ -296,10 +296,10 @@ fn a_late_write_is_rejected_after_its_range_absorbed_a_neighbour() {
 
 #[test]
 fn a_write_of_an_earlier_process_does_not_follow_one_of_its_successor() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     cluster.abandon_write();
     let late = cluster.abandon_write();
-    let restarted = start_node(1, 2, FENCING_RULES, &cluster.wires);
+    let restarted = start_node(1, 2, FENCING_LEVEL, &cluster.wires);
     cluster.nodes.insert(1, restarted);
     cluster.write(1, "second");
     cluster.deliver_late(late);
@@ -309,7 +309,7 @@ fn a_write_of_an_earlier_process_does_not_follow_one_of_its_successor() {
 #[test]
 fn a_write_that_timed_out_in_an_inbox_is_not_proposed_in_a_later_term() {
     for gateway in [1, 2] {
-        let mut cluster = Cluster::new(FENCING_RULES);
+        let mut cluster = Cluster::new(FENCING_LEVEL);
         cluster.stalled = Some(2);
         let first = cluster.submit(gateway, Kind::Write, "first");
         assert_eq!(cluster.outcome(first), Outcome::Unknown);
@@ -326,7 +326,7 @@ fn a_write_that_timed_out_in_an_inbox_is_not_proposed_in_a_later_term() {
 
 #[test]
 fn a_write_in_a_cut_link_does_not_follow_a_write_that_took_a_relay() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     cluster.held.insert((1, 2));
     let first = cluster.submit(1, Kind::Write, "first");
     assert_eq!(cluster.outcome(first), Outcome::Unknown);
@@ -338,7 +338,7 @@ fn a_write_in_a_cut_link_does_not_follow_a_write_that_took_a_relay() {
 
 #[test]
 fn a_write_that_is_overtaken_but_not_abandoned_is_repeated_and_takes_effect_once() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     let slow = cluster.submit(1, Kind::Write, "slow");
     let delayed = cluster.wires.lock().messages.pop().unwrap();
     cluster.abandon_write();
@@ -350,7 +350,7 @@ fn a_write_that_is_overtaken_but_not_abandoned_is_repeated_and_takes_effect_once
 
 #[test]
 fn a_node_without_a_replica_finds_the_successor_of_a_silent_leader() {
-    for rules in [FENCING_RULES, FENCING_RULES - 1] {
+    for rules in [FENCING_LEVEL, FENCING_LEVEL - 1] {
         let mut cluster = Cluster::new(rules);
         cluster.isolate(2);
         let write = cluster.submit(1, Kind::Write, "in flight");
@@ -370,7 +370,7 @@ fn a_node_without_a_replica_finds_the_successor_of_a_silent_leader() {
 
 #[test]
 fn a_write_after_an_idle_period_survives_a_leader_that_died_unnoticed() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     cluster.run_for(limits::IDLE_AFTER);
     cluster.isolate(2);
     cluster.elect(3);
@@ -385,7 +385,7 @@ fn a_write_after_an_idle_period_survives_a_leader_that_died_unnoticed() {
 
 #[test]
 fn silence_alone_does_not_end_a_write() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     cluster.held.insert((2, 1));
     let write = cluster.submit(1, Kind::Write, "slow");
     cluster.run_for(TIMEOUT / 2);
@@ -397,7 +397,7 @@ fn silence_alone_does_not_end_a_write() {
 #[test]
 fn a_read_in_a_link_that_is_cut_in_one_direction_is_repeated_through_a_relay() {
     for direction in [(1, 2), (2, 1)] {
-        let mut cluster = Cluster::new(FENCING_RULES);
+        let mut cluster = Cluster::new(FENCING_LEVEL);
         cluster.held.insert(direction);
         let read = cluster.submit(1, Kind::Read, "query");
         cluster.expect_answer(read);
@@ -410,7 +410,7 @@ fn requests_reach_the_leader_through_one_or_two_relays() {
     let one_relay = [(1, 2)];
     let two_relays = [(1, 2), (1, 4), (1, 5), (3, 2), (3, 5)];
     for links in [&one_relay[..], &two_relays] {
-        let mut cluster = Cluster::new(FENCING_RULES);
+        let mut cluster = Cluster::new(FENCING_LEVEL);
         cluster.take_down(links);
         cluster.write(1, "data");
         for kind in [Kind::Read, Kind::Write] {
@@ -423,7 +423,7 @@ fn requests_reach_the_leader_through_one_or_two_relays() {
 
 #[test]
 fn the_longest_request_and_a_long_answer_pass_a_relay() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     cluster.take_down(&[(1, 2)]);
     cluster.write(1, "finds the relay");
     cluster.answer = vec![7; WHOLE_BYTES_MAX + 1].into();
@@ -432,7 +432,7 @@ fn the_longest_request_and_a_long_answer_pass_a_relay() {
 
 #[test]
 fn another_relay_replaces_one_that_fails_and_the_direct_link_replaces_both() {
-    let mut cluster = Cluster::new(FENCING_RULES);
+    let mut cluster = Cluster::new(FENCING_LEVEL);
     let via = |cluster: &Cluster| cluster.nodes[&1].shared.path_to(NodeId(2), GROUP).unwrap().via;
     cluster.take_down(&[(1, 2)]);
     cluster.write(1, "a");
@@ -450,7 +450,7 @@ fn another_relay_replaces_one_that_fails_and_the_direct_link_replaces_both() {
 #[test]
 fn a_write_for_an_unreachable_leader_is_refused_and_the_search_for_relays_ends() {
     let unreachable = [(1, 2), (3, 2), (4, 2), (5, 2)];
-    for (rules, links) in [(FENCING_RULES, &unreachable[..]), (FENCING_RULES - 1, &[(1, 2)])] {
+    for (rules, links) in [(FENCING_LEVEL, &unreachable[..]), (FENCING_LEVEL - 1, &[(1, 2)])] {
         let mut cluster = Cluster::new(rules);
         cluster.take_down(links);
         let write = cluster.submit(1, Kind::Write, "write");

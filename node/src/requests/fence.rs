@@ -16,7 +16,7 @@
 //! whether it is still open.
 
 use super::limits::GROUPS_PRUNED_FROM;
-use crate::merge::{Merge, is_merge};
+use crate::range_ops::merge::{Merge, is_merge};
 use multiraft::{GroupId, NodeId, Term};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,7 +6,7 @@ use super::wire::{
     decode_result, encode_begun, encode_fenced, encode_more, encode_moved, encode_outcome, encode_ping,
     encode_pong, encode_relayed, encode_request,
 };
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use crate::service::Kind;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Outcome, Refusal, ReplicaId, Term};

@@ -14,16 +14,14 @@ pub const BACKOFF_MAX: Duration = Duration::from_millis(100);
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(25);
 /// Sweeps that find nothing open before the timekeeper sleeps until it is woken.
 pub const IDLE_SWEEPS: u32 = 40;
-/// Descriptors that travel with the news that a key is served elsewhere.
-pub const MOVED_RANGES_MAX: usize = 16;
 /// How often a request follows such news at once; then it waits between attempts, as after other refusals.
 pub const MOVES_AT_ONCE_MAX: u32 = 4;
 /// Bodies of forwarded requests and answers at least this long are kept as slices of the buffer they came in.
 pub const SLICE_BYTES_MIN: usize = 16 << 10;
 /// Answers to another node that are longer are fetched in pieces.
-pub const WHOLE_BYTES_MAX: usize = transport_quic::limits::CALL_BYTES_MAX - super::wire::HEAD;
+pub const WHOLE_BYTES_MAX: usize = transport_quic::limits::CALL_BYTES_MAX - HEAD;
 /// The longest payload of a forwarded request. It leaves room for a fence and for a relay's header.
-pub const FORWARDED_BYTES_MAX: usize = WHOLE_BYTES_MAX - super::wire::FENCE_BYTES - super::wire::RELAY_HEAD;
+pub const FORWARDED_BYTES_MAX: usize = WHOLE_BYTES_MAX - FENCE_BYTES - RELAY_HEAD;
 /// Bytes of a piece of a long answer: what waits behind it on the link should not wait long.
 pub const PIECE_BYTES_MAX: usize = 4 << 20;
 /// How long such an answer waits for its next piece to be fetched.
@@ -32,8 +30,8 @@ pub const PARCEL_KEPT: Duration = Duration::from_secs(10);
 pub const PARCELS_BYTES_MAX: usize = 256 << 20;
 
 const _: () = assert!(PIECE_BYTES_MAX < WHOLE_BYTES_MAX && WHOLE_BYTES_MAX < PARCELS_BYTES_MAX);
-const _: () = assert!(SHARDS.is_power_of_two() && SHARDS <= 1 << super::open::SHARD_BITS);
-const _: () = assert!(OPEN_PER_SHARD_MAX <= 1 << super::open::INDEX_BITS);
+const _: () = assert!(SHARDS.is_power_of_two() && SHARDS <= 1 << SHARD_BITS);
+const _: () = assert!(OPEN_PER_SHARD_MAX <= 1 << INDEX_BITS);
 const _: () = assert!(BACKOFF_MIN.as_nanos() < BACKOFF_MAX.as_nanos());
 
 /// The time that a write waits for a former leader that still responds, once another node leads the group.
@@ -69,3 +67,18 @@ pub const GROUPS_PRUNED_FROM: usize = 1024;
 // A request that retries at the longest interval must keep its relay valid, and must find a node that has just responded.
 const _: () = assert!(RELAY_PING_INTERVAL.as_millis() + BACKOFF_MAX.as_millis() < RELAY_VALID.as_millis());
 const _: () = assert!(BACKOFF_MAX.as_millis() < IDLE_AFTER.as_millis());
+
+/// Bytes before the variable part.
+pub(super) const HEAD: usize = 1 + 1 + 8;
+
+/// The length of an encoded fence.
+pub(super) const FENCE_BYTES: usize = 5 * 8;
+
+/// The number of bytes that precede a request on its way to a relay.
+pub(super) const RELAY_HEAD: usize = HEAD + 8 + 1;
+
+/// Low bits of a number that name the shard.
+pub(super) const SHARD_BITS: u32 = 4;
+
+/// Bits above them that name the slot.
+pub(super) const INDEX_BITS: u32 = 28;

@@ -2,9 +2,9 @@
 
 use super::limits::{PARCELS_BYTES_MAX, WHOLE_BYTES_MAX};
 use super::*;
-use crate::descriptor::RangeDescriptor;
 use crate::kv::Answer;
-use crate::metrics::Identity;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::telemetry::metrics::Identity;
 use multiraft::ReplicaId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

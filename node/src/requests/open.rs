@@ -1,18 +1,13 @@
 //! The table of open requests: everything submitted and not yet answered. Whoever takes an entry out answers it, so
 //! that each is answered exactly once.
 
-use super::limits::{OPEN_PER_SHARD_MAX, SHARDS};
+use super::limits::{INDEX_BITS, OPEN_PER_SHARD_MAX, SHARD_BITS, SHARDS};
 use super::reach::Path;
-use crate::metrics::Api;
 use crate::service::{Kind, Request, Source};
+use crate::telemetry::metrics::Api;
 use multiraft::{GroupId, NodeId, Refusal, Ticket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-
-/// Low bits of a number that name the shard.
-pub(super) const SHARD_BITS: u32 = 4;
-/// Bits above them that name the slot.
-pub(super) const INDEX_BITS: u32 = 28;
 
 /// Where a request is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::limits::RELAYS_MAX;
 use super::reach::{Path, Reach};
 use super::wire::{self, Relayed};
 use super::{CallFailed, Done, Reply, Shared, refusal};
-use crate::meta::command::FENCING_RULES;
+use crate::kv::feature_level::FENCING_LEVEL;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Refusal};
 use std::sync::{MutexGuard, PoisonError};
@@ -93,7 +93,7 @@ impl Shared {
     /// Passes a request of another node on. It is refused while the cluster has older nodes, because a relay reorders writes and
     /// only fenced writes tolerate that.
     pub(super) fn relay(&self, relayed: Relayed, reply: Reply) {
-        let may_relay = relayed.to != self.node && self.allows(FENCING_RULES);
+        let may_relay = relayed.to != self.node && self.allows(FENCING_LEVEL);
         let path = may_relay.then(|| self.probe(relayed.to, relayed.group, relayed.relays_left));
         let Some(path) = path.flatten() else {
             return reply(refusal(Refusal::NotLeader(None)));

@@ -3,12 +3,12 @@
 
 use super::wire::{decode_request, encode_moved, encode_outcome};
 use super::*;
-use crate::descriptor::RangeDescriptor;
 use crate::gateway::resp::RespOptions;
 use crate::gateway::resp::testing::Gateway as RespGateway;
 use crate::kv::answer::Page;
 use crate::kv::{Answer, Applier, Command, Query, Scan, Slice, Span, evaluate_within};
-use crate::metrics::Identity;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::telemetry::metrics::Identity;
 use multiraft::{Queried, ReplicaId, Stamp};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,8 +1,8 @@
 //! Routing against a scripted worker and scripted links.
 
 use super::*;
-use crate::descriptor::RangeDescriptor;
-use crate::metrics::Identity;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::telemetry::metrics::Identity;
 use multiraft::{LeadershipChange, ReplicaId, Term, Turn};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};

@@ -3,11 +3,11 @@
 
 use super::open::Place;
 use super::{Shared, code_of, op_of};
-use crate::cluster::clocks::wall_clock;
 use crate::kv::Touched;
-use crate::metrics::{Api, Stage};
+use crate::service::slow::{Slow, shortened};
 use crate::service::{Kind, Source};
-use crate::slow::{Slow, shortened};
+use crate::telemetry::metrics::{Api, Stage};
+use crate::time::wall_clock;
 use bytes::Bytes;
 use multiraft::{GroupId, Outcome};
 use std::time::{Duration, Instant};

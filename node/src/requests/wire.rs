@@ -11,7 +11,7 @@
 //! piece. The others are asked for with kind 2 (in place of the group that number, then `start u64`), and come as answers. An older
 //! node takes code 10 for garbage and the outcome for unknown, as it does when a long answer does not come at all.
 //!
-//! These forms need `FENCING_RULES`. An older node replies to them with no bytes.
+//! These forms need `FENCING_LEVEL`. An older node replies to them with no bytes.
 //!
 //! ```text
 //! fenced write:    1 | kind 3 | group u64 | origin u64 | incarnation u64 | abandoned u64 | term u64 | merges u64 | payload
@@ -22,9 +22,10 @@
 //! each relay adds one to the number in place of the node.
 
 use super::fence::{Era, Fence, Tenure};
-use super::limits::{MOVED_RANGES_MAX, RELAYS_MAX, SLICE_BYTES_MIN};
-use crate::descriptor::RangeDescriptor;
+use super::limits::{HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::service::Kind;
+use crate::view::MOVED_RANGES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::{GroupId, NodeId, Outcome, Refusal, Term};
 
@@ -35,12 +36,6 @@ const MORE: u8 = 2;
 const FENCED_WRITE: u8 = 3;
 /// The kind of a request that is to be passed on.
 const RELAYED: u8 = 4;
-/// Bytes before the variable part.
-pub(super) const HEAD: usize = 1 + 1 + 8;
-/// The length of an encoded fence.
-pub(super) const FENCE_BYTES: usize = 5 * 8;
-/// The number of bytes that precede a request on its way to a relay.
-pub(super) const RELAY_HEAD: usize = HEAD + 8 + 1;
 const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// One forwarded request.
@@ -355,6 +350,7 @@ fn unpinned(body: Bytes) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::requests::limits::{FENCE_BYTES, RELAY_HEAD};
 
     fn items() -> Vec<Item> {
         let item = |kind, group, payload: Vec<u8>| Item {

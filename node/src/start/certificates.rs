@@ -2,8 +2,8 @@
 //! files is `trust`'s business, renewing links the transport's.
 
 use crate::exit::Failure;
-use crate::metrics::Metrics;
-use crate::trust::valid_until;
+use crate::telemetry::metrics::Metrics;
+use crate::tls::valid_until;
 use rustls::pki_types::CertificateDer;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use transport_quic::{Credentials, Transport};

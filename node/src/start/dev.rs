@@ -4,11 +4,10 @@ use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
 use crate::options::{DEV, DevOptions, NodeOptions};
 use crate::start::node::{Node, Plan};
-use crate::start::open_files;
 use crate::start::ports::Listeners;
 use crate::start::signals::{Signals, Wish};
-use crate::start::{credentials, introduce, start_logging, store_options};
-use crate::trust::{self, Files, LEAF_LIFETIME};
+use crate::start::{credentials, introduce, open_files, start_logging, store_options};
+use crate::tls::{self, Files, LEAF_LIFETIME};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -181,18 +180,18 @@ fn plan(mut options: NodeOptions, listeners: Listeners) -> Result<Plan, Failure>
 
 /// Makes the CA, the nodes' certificates and a client's, as far as they are missing.
 fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Failure> {
-    let failed = |error: trust::TrustError| Failure::new(Code::Configuration, error.to_string());
+    let failed = |error: tls::TrustError| Failure::new(Code::Configuration, error.to_string());
     if !Files::of_ca(directory).certificate.exists() {
-        trust::create_ca(directory).map_err(failed)?;
+        tls::create_ca(directory).map_err(failed)?;
     }
     let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
     for node in nodes {
         if !Files::of_node(directory, node.node_id).certificate.exists() {
-            trust::create_node(directory, node.node_id, &hosts, LEAF_LIFETIME).map_err(failed)?;
+            tls::create_node(directory, node.node_id, &hosts, LEAF_LIFETIME).map_err(failed)?;
         }
     }
     if !Files::of_client(directory).certificate.exists() {
-        trust::create_client(directory, "dev", LEAF_LIFETIME).map_err(failed)?;
+        tls::create_client(directory, "dev", LEAF_LIFETIME).map_err(failed)?;
     }
     Ok(())
 }

@@ -1,34 +1,28 @@
 //! One node: everything built in order, and stopped in reverse order.
 
-use crate::admin::Overview;
 use crate::admin::monitor::Monitor;
-use crate::admin::refresh;
+use crate::admin::{Overview, refresh};
 use crate::apply::{Audits, Expiries, Loads, Machine, Watch};
-use crate::balance::gather::Gatherer;
-use crate::balance::scheduler::Scheduler;
 use crate::cluster::admission::{Admission, Introduction};
 use crate::cluster::bootstrap::{self, Bootstrap};
 use crate::cluster::clocks::{Clocks, cluster_size, must_wait};
 use crate::cluster::cluster_file::{ClusterFile, Founding};
-use crate::cluster::departure;
 use crate::cluster::fitness::Fitness;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
 use crate::cluster::join::{Joins, Newcomer};
-use crate::cluster::live_peers;
 use crate::cluster::placement::first_candidate;
 use crate::cluster::usage::{Notes, UsageSource};
-use crate::descriptor::RangeDescriptor;
+use crate::cluster::{departure, live_peers};
 use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
 use crate::gateway::native::Native;
 use crate::gateway::page::Page;
 use crate::gateway::resp::{self, RespCounters};
-use crate::health::{Check, Health, Kind};
+use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::fault::Fault;
-use crate::meta::{Due, Fleet, Ids, MetaClient, NodeState, Placement};
-use crate::metrics::turns::Turns;
-use crate::metrics::{Api, Identity, Metrics};
+use crate::meta::{Fleet, NodeState, Placement};
+use crate::meta_client::{Due, Ids, MetaClient};
 use crate::options::NodeOptions;
 use crate::ranges::audit::Auditor;
 use crate::ranges::kept_log::LogTrimmer;
@@ -43,20 +37,22 @@ use crate::ranges::split_journal::{JournalWriter, SplitJournal};
 use crate::ranges::step_aside::StepAside;
 use crate::ranges::upkeep;
 use crate::requests::{Call, CallFailed, Push, Requests, Rules, Wiring, WorkerOf};
+use crate::scheduler::Scheduler;
+use crate::scheduler::gather::Gatherer;
 use crate::service::Service;
-use crate::slow::SlowLog;
-use crate::stages::WriteTrace;
-use crate::start::certificates;
-use crate::start::disk;
+use crate::service::slow::SlowLog;
 use crate::start::ports::{self, Listeners, transport_failure};
 use crate::start::progress::Progress;
 use crate::start::runtime::Runtime;
 use crate::start::signals::Wish;
-use crate::start::sinks;
 use crate::start::store_log::StoreLog;
 use crate::start::unjoined::{self, Patience};
-use crate::start::workers::ping;
-use crate::start::workers::{Frames, TracedSink, TracedStorage};
+use crate::start::workers::{Frames, TracedSink, TracedStorage, ping};
+use crate::start::{certificates, disk, sinks};
+use crate::telemetry::checks::{Check, Health, Kind};
+use crate::telemetry::metrics::turns::Turns;
+use crate::telemetry::metrics::{Api, Identity, Metrics};
+use crate::telemetry::stages::WriteTrace;
 use crate::view::View;
 use multiraft::host::{Host, HostClock, Intake, WorkerParts};
 use multiraft::{
@@ -816,7 +812,7 @@ impl Core {
             refresh: self.refresher(overview),
             page: Page {
                 access: overview.options.page,
-                overview: Some(overview.clone()),
+                source: Some(overview.clone()),
             },
         };
         let until = stopped(stopping.clone());

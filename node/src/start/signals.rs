@@ -2,7 +2,7 @@
 //! certificates again. The node itself may ask for a stop, too.
 
 use crate::exit::{Code, Failure};
-use crate::log;
+use crate::telemetry::log;
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;

@@ -6,11 +6,10 @@ use crate::admin::inquiry::INQUIRY;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::Heartbeater;
 use crate::cluster::usage::UsageSource;
-use crate::exit::{Code, Failure};
+use crate::exit::{Code, Failure, directory};
 use crate::gateway::native::Native;
 use crate::gateway::resp::{RespCounters, RespOptions};
 use crate::requests::{Requests, refusal};
-use crate::start::disk;
 use bytes::Bytes;
 use multiraft::{NodeId, Refusal};
 use std::fs::OpenOptions;
@@ -126,7 +125,7 @@ pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) ->
 pub(crate) fn secret(directory: &Path) -> Result<[u8; 32], Failure> {
     let path = directory.join("quic.secret");
     let failed =
-        |error: std::io::Error| disk::refused(directory, format!("{}: {error}", path.display()), &error);
+        |error: std::io::Error| directory::refused(directory, format!("{}: {error}", path.display()), &error);
     match std::fs::read(&path) {
         Ok(bytes) => bytes.try_into().map_err(|_| {
             Failure::new(

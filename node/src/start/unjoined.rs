@@ -8,17 +8,18 @@
 //! called, the new cluster is given up: the node ends when it hears of them (`ranges/meta_sync.rs`).
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
-use crate::cluster::founder::{Election, Obstacle, Question};
+use crate::cluster::founder::{Election, Obstacle};
 use crate::cluster::join::{self, Joins, Newcomer, Reception};
+use crate::cluster::messages::Question;
 use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
 use crate::gateway::page::Page;
-use crate::health::{Check, Health, Kind};
-use crate::metrics::Metrics;
 use crate::options::NodeOptions;
 use crate::start::node::Plan;
 use crate::start::ports::{self, transport_failure};
 use crate::start::runtime::Runtime;
+use crate::telemetry::checks::{Check, Health, Kind};
+use crate::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use flotilla_client::protocol::{Call, Reason, Rejection, Request, Response, Version};
 use multiraft::{NoBulk, NodeId};
@@ -366,7 +367,7 @@ fn serve(
         refresh: Arc::new(|| ()),
         page: Page {
             access: plan.options.page,
-            overview: None,
+            source: None,
         },
     };
     let http = again(&plan.listeners.http)?;

@@ -1,7 +1,7 @@
 //! What a node wraps around its workers: the log and its completions pass `stages::WriteTrace`, which times writes; frames
 //! go to the workers' inboxes.
 
-use crate::stages::WriteTrace;
+use crate::telemetry::stages::WriteTrace;
 use bytes::Bytes;
 use multiraft::host::Intake;
 use multiraft::{

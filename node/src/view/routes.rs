@@ -1,8 +1,7 @@
 //! The route table: which group serves a key, where its replicas live, and who leads it as far as is known. Read on every
 //! request, swapped whole when something is learned of ranges; who leads a group is changed in place, and survives the swap.
 
-use crate::descriptor::RangeDescriptor;
-use crate::requests::limits::MOVED_RANGES_MAX;
+use crate::meta::descriptor::RangeDescriptor;
 use crate::service::RangeRoute;
 use bytes::Bytes;
 use flotilla_client::ranges::{Learned, Piece, Ranges};
@@ -240,6 +239,9 @@ impl Route {
         }
     }
 }
+
+/// Descriptors that travel with the news that a key is served elsewhere.
+pub const MOVED_RANGES_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -2,13 +2,11 @@
 //! of their range.
 
 use super::{Known, Routes, View};
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::limits::LONG_FREEZE;
 use multiraft::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-/// A freeze that lasts this long is reported as a problem. A merge normally takes less than a second.
-pub const LONG_FREEZE: Duration = Duration::from_secs(10);
 
 /// A range that is frozen for a merge, and so serves no key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use super::machine::{Command, Language, Query};
 use super::options::{Load, Options};
 use super::rng::Rng;
 use bytes::Bytes;
-use flotilla::descriptor::RangeDescriptor;
+use flotilla::meta::descriptor::RangeDescriptor;
 use flotilla::view::Routes;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, ReadPolicy, Refusal};
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use super::check::replica_of;
 use super::options::Options;
 use bytes::Bytes;
-use flotilla::descriptor::RangeDescriptor;
+use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::{GroupId, NodeId};
 
 /// The first group with keys: the product's meta group has none.

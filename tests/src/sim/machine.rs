@@ -8,7 +8,7 @@ use super::options::DiskKind;
 use super::product;
 use super::rng::fold;
 use bytes::Bytes;
-use flotilla::descriptor::RangeDescriptor;
+use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, Membership, NodeId, Payload, Queried, ReplicaId,
     SplitChild, Stamp, StateMachine, Unapplied,

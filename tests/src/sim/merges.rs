@@ -6,7 +6,7 @@ use super::faults::Fault;
 use super::machine::Merging;
 use super::trouble::at;
 use super::world::World;
-use flotilla::merge::Merge;
+use flotilla::range_ops::merge::Merge;
 use multiraft::{Control, EntryId, Event, GroupId, NodeId, ReplicaId};
 
 /// In permille of merges: other ranges lie between the two, as if somebody had not heard of a split.

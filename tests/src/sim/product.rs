@@ -8,12 +8,12 @@ use super::machine::{Applied, Command, Heard, List, Merging, Played, Query, Seen
 use super::rng::fold;
 use bytes::Bytes;
 use flotilla::apply::{Expiries, Machine, Watch};
-use flotilla::descriptor::RangeDescriptor;
 use flotilla::kv::{self, Slice, Span};
-use flotilla::merge::{self, Merge};
 use flotilla::meta;
-use flotilla::metrics::{Identity, Metrics};
-use flotilla::split::{self, Split};
+use flotilla::meta::descriptor::RangeDescriptor;
+use flotilla::range_ops::merge::{self, Merge};
+use flotilla::range_ops::split::{self, Split};
+use flotilla::telemetry::metrics::{Identity, Metrics};
 use flotilla::view::View;
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReplicaId, RestoredGroup,

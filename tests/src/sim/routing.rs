@@ -12,10 +12,10 @@ use super::schedule::Happening;
 use super::traffic::kind_of;
 use super::world::World;
 use bytes::Bytes;
-use flotilla::meta::command::FENCING_RULES;
-use flotilla::metrics::Api;
+use flotilla::kv::feature_level::FENCING_LEVEL;
 use flotilla::requests::{CallFailed, Done, Requests, Wiring};
 use flotilla::service::{self, Target};
+use flotilla::telemetry::metrics::Api;
 use flotilla::view::View;
 use multiraft::{Event, GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -110,7 +110,7 @@ impl Router {
         });
         // No node here is older than another.
         let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
-        requests.heed(Arc::new(move |rules| is_fenced || rules < FENCING_RULES));
+        requests.heed(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
         Router {
             envoy: Envoy::new(node, (&requests, &view), time, options, bug),
             requests,

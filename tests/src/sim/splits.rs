@@ -7,9 +7,9 @@ use super::keys;
 use super::schedule::Happening;
 use super::world::World;
 use bytes::Bytes;
-use flotilla::descriptor::RangeDescriptor;
 use flotilla::kv::Slice;
-use flotilla::split::{Answer, Part, Split};
+use flotilla::meta::descriptor::RangeDescriptor;
+use flotilla::range_ops::split::{Answer, Part, Split};
 use multiraft::{Event, GroupId, MemberChange, NodeId};
 
 /// In permille of splits, where members change: a follower is paused before it applies the split, and is removed from the

@@ -7,19 +7,18 @@ use super::clock::{MS, Nanos, Time};
 use super::schedule::Happening;
 use super::trouble::{Phase, at};
 use super::world::World;
-use flotilla::balance::gather::compose;
+use flotilla::balance::compose::compose;
 use flotilla::balance::orders::{Channel, Order, submit};
-use flotilla::balance::scheduler::{Begun, Planner};
+use flotilla::balance::planner::{Begun, Planner};
+use flotilla::balance::steps::Places;
 use flotilla::balance::{Health, Node, Picture};
 use flotilla::exit;
-use flotilla::meta::{
-    Answer, Command, Due, Ending, Failed, Fleet, NodeRecord, NodeState, Placement, Planned,
-};
+use flotilla::meta::{Answer, Command, Ending, Failed, Fleet, NodeRecord, NodeState, Placement, Planned};
+use flotilla::meta_client::Due;
 use flotilla::ranges::local::Local;
 use flotilla::ranges::merge::Merger;
 use flotilla::ranges::replicas::heir;
 use flotilla::ranges::replicate::{LATER, Replicator};
-use flotilla::ranges::steps::Places;
 use flotilla::view::View;
 use multiraft::host::Failure;
 use multiraft::{GroupId, MemberChange, NodeId, Outcome, Refusal, ReplicaId, Status};

@@ -4,7 +4,9 @@
 use super::bugs::Bug;
 use super::trouble::at;
 use super::world::World;
-use flotilla::health::{Facts, LedRanges, NodeFacts, NodeReport, Progress, RangeHomes, Response, judge};
+use flotilla::balance::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, Progress, RangeHomes, Response, judge,
+};
 use multiraft::{GroupId, NodeId, ReplicaId, RoleKind, Status};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Certificates of real processes: a CA takes the place of another under load, by SIGHUP, without an error to any
 //! client and without a link going down; a broken file changes nothing; and a killed node is missed in no time.
 
-use flotilla::trust;
+use flotilla::tls;
 use flotilla_tests::cluster::{Cluster, Node, flotilla, run, wait_until};
 use multiraft::NodeId;
 use std::path::Path;
@@ -270,6 +270,6 @@ fn the_commands_for_an_own_ca_make_what_nodes_and_clients_take() {
         .output()
         .expect("a shell");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    trust::load_node(dir.path(), NodeId(1)).expect("a node takes its certificate");
-    trust::load_client(dir.path()).expect("a client, too");
+    tls::load_node(dir.path(), NodeId(1)).expect("a node takes its certificate");
+    tls::load_client(dir.path()).expect("a client, too");
 }

@@ -2,7 +2,7 @@
 //! duplication and delay; a link comes back after a cut both ways or one way. A run whose faults did not happen fails.
 
 use bytes::Bytes;
-use flotilla::trust;
+use flotilla::tls;
 use flotilla_tests::cluster::{PATIENCE, wait_until};
 use flotilla_tests::proxy::{Direction, Faults, Proxy};
 use multiraft::{Frame, Lane, NodeId, Outgoing, RaftNetwork};
@@ -54,7 +54,7 @@ impl End {
         let (sender, frames) = mpsc::channel();
         let sink = Arc::new(Frames(Mutex::new(sender)));
         let config = Config {
-            credentials: trust::load_node(dir, NodeId(id)).expect("made by the test"),
+            credentials: tls::load_node(dir, NodeId(id)).expect("made by the test"),
             incarnation: 1,
             listen: ([127, 0, 0, 1], 0).into(),
             peers: BTreeMap::new(),
@@ -133,9 +133,9 @@ struct Pair {
 impl Pair {
     fn linked(seed: u64) -> Pair {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        trust::create_ca(dir.path()).expect("a CA");
+        tls::create_ca(dir.path()).expect("a CA");
         for id in [1, 2] {
-            trust::create_node(dir.path(), NodeId(id), &[], trust::LEAF_LIFETIME).expect("a certificate");
+            tls::create_node(dir.path(), NodeId(id), &[], tls::LEAF_LIFETIME).expect("a certificate");
         }
         let (one, two) = (End::start(dir.path(), 1), End::start(dir.path(), 2));
         let proxy = Proxy::start(two.transport.local_addr().expect("it is bound"), seed);

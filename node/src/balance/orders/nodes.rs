@@ -1,12 +1,12 @@
 //! Orders about nodes: to stop one for a while, to take one out, to label one.
 
 use super::{
-    BY_HAND, Decision, Wish, after, aside, check_room, check_view, conflict, counted, is_full, is_majority,
-    is_up, known, named, obstacle, spoken,
+    BY_HAND, Decision, ErrorKind, OrderError, Wish, after, aside, check_room, check_view, conflict, is_full,
+    is_majority, known, obstacle, spoken,
 };
-use crate::balance::picture::{Picture, Range};
+use crate::balance::picture::{Picture, Range, is_up};
+use crate::balance::words::{counted, named};
 use crate::balance::{forecast, lost, redundancy};
-use crate::exit::{Code, Failure};
 use crate::meta::condition::before_and_after;
 use crate::meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
 use crate::meta::{Command, NodeState};
@@ -14,7 +14,7 @@ use multiraft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, Failure> {
+pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, OrderError> {
     let has_left = picture
         .nodes
         .get(&id)
@@ -45,7 +45,7 @@ pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, 
     }
 }
 
-fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Failure> {
+fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, OrderError> {
     match state {
         NodeState::Draining => Ok(Decision::already(format!("node {id} is draining already"))),
         NodeState::Leaving => Err(is_leaving(id)),
@@ -78,7 +78,7 @@ fn in_maintenance(id: u64, left: Duration) -> Decision {
 }
 
 /// Checks a drain with announced maintenance. For a node that is draining already, only the end is set.
-pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result<Decision, Failure> {
+pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result<Decision, OrderError> {
     let milliseconds = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if milliseconds > MAINTENANCE_MS_MAX {
         let most = spoken(Duration::from_millis(MAINTENANCE_MS_MAX));
@@ -86,9 +86,8 @@ pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result
             "maintenance of {} is too long: the limit is {most}",
             spoken(duration)
         );
-        return Err(
-            Failure::new(Code::Usage, why).hint("give the order again later to extend the maintenance")
-        );
+        return Err(OrderError::new(ErrorKind::Usage, why)
+            .hint("give the order again later to extend the maintenance"));
     }
     let drained = drain(picture, id, known(picture, id)?.state)?;
     let says = format!(
@@ -100,7 +99,7 @@ pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result
     Ok(Decision::send(Command::Maintain { node, milliseconds }, says))
 }
 
-fn undrain(id: u64, state: NodeState) -> Result<Decision, Failure> {
+fn undrain(id: u64, state: NodeState) -> Result<Decision, OrderError> {
     match state {
         NodeState::Draining => {
             let says = format!("node {id} may lead ranges again");
@@ -126,7 +125,7 @@ fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
     }
 }
 
-fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Failure> {
+fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, OrderError> {
     if state == NodeState::Leaving {
         return Ok(Decision::already(format!("node {id} is leaving already")));
     }
@@ -178,7 +177,7 @@ fn zone_warning(now: &Picture, end: &Picture) -> Option<String> {
 }
 
 /// Refuses an order that the scheduler would not complete. Returns the forecast for the ranges that are on the node.
-fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, Failure> {
+fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, OrderError> {
     then.ranges.retain(|_, range| range.homes.contains(&id));
     then.settings.is_paused = true; // only what must be
     let (_, end, mut blocked) = forecast(&then, usize::MAX);
@@ -196,7 +195,7 @@ fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, Failure> {
 }
 
 /// Refuses to let a node stop if a range will need it once an operation in flight is done.
-fn check_operations(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failure> {
+fn check_operations(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderError> {
     for operation in &picture.running {
         let planned = &operation.planned;
         let Some(range) = picture.ranges.get(&planned.group.0) else {
@@ -236,14 +235,14 @@ fn set(id: u64, state: NodeState) -> Command {
     }
 }
 
-fn is_leaving(id: u64) -> Failure {
+fn is_leaving(id: u64) -> OrderError {
     conflict(format!("node {id} is leaving")).hint(format!(
         "`flotilla node decommission {id} --cancel` takes that back"
     ))
 }
 
 /// Refuses to go on if ranges could decide nothing once this node stops. Draining nodes may stop at any time, too.
-fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), Failure> {
+fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderError> {
     let verdict = redundancy::verdict(picture);
     // Its only voter can be moved as long as it is there.
     let can_go = |range: &Range| wish != Wish::Drain && range.voters().eq([id]) && is_up(picture, id);
@@ -306,7 +305,7 @@ pub(super) fn label(
     picture: &Picture,
     id: u64,
     labels: &BTreeMap<String, Option<String>>,
-) -> Result<Decision, Failure> {
+) -> Result<Decision, OrderError> {
     known(picture, id)?;
     let command = Command::Label {
         node: NodeId(id),

@@ -2,8 +2,8 @@
 //! check and the apply.
 
 use super::*;
-use crate::balance::gather::compose;
-use crate::descriptor::RangeDescriptor;
+use crate::balance::compose::compose;
+use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::encoding::Described;
 use crate::meta::{Answer, Applier, Member, OperationKind, Planned, Query, Reported, evaluate};
 use bytes::Bytes;
@@ -126,7 +126,7 @@ impl Meta {
         );
     }
 
-    fn give(&self, order: &Order) -> Result<Submitted, Failure> {
+    fn give(&self, order: &Order) -> Result<Submitted, OrderError> {
         Race::new(self, &|_| {}).give(order)
     }
 }
@@ -150,7 +150,7 @@ impl<'a> Race<'a> {
         }
     }
 
-    fn give(&self, order: &Order) -> Result<Submitted, Failure> {
+    fn give(&self, order: &Order) -> Result<Submitted, OrderError> {
         let future = std::pin::pin!(submit(self, order));
         match future.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => result,
@@ -160,17 +160,17 @@ impl<'a> Race<'a> {
 }
 
 impl Channel for Race<'_> {
-    type Error = Failure;
+    type Error = OrderError;
 
-    async fn picture(&self) -> Result<Picture, Failure> {
+    async fn picture(&self) -> Result<Picture, OrderError> {
         let picture = self.meta.picture();
         self.attempts.set(self.attempts.get() + 1);
         (self.between)(self.attempts.get());
         Ok(picture)
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, Failure> {
-        let is_known = !self.is_mixed || command.rules() < crate::meta::command::FENCING_RULES;
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, OrderError> {
+        let is_known = !self.is_mixed || command.rules() < crate::kv::feature_level::FENCING_LEVEL;
         Ok(is_known.then(|| self.meta.apply(command)))
     }
 }
@@ -304,7 +304,7 @@ fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
     let why = Race::new(&meta, &moves)
         .give(&of_node(4, Wish::Drain))
         .unwrap_err();
-    assert_eq!(why.code, Code::Conflict);
+    assert_eq!(why.kind, ErrorKind::Conflict);
     assert!(why.message.contains("node 1 is draining"), "{why}");
 }
 
@@ -358,7 +358,7 @@ fn an_order_that_always_loses_fails_without_an_effect() {
     let why = Race::new(&meta, &toggles)
         .give(&of_node(1, Wish::Drain))
         .unwrap_err();
-    assert!(why.code.is_retryable(), "{why}");
+    assert_eq!(why.kind, ErrorKind::TimedOut, "{why}");
     assert_eq!(meta.picture().nodes[&1].state, NodeState::Joined);
 }
 
@@ -448,8 +448,8 @@ fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
     }
     assert_eq!(meta.picture().maintenance, BTreeMap::new());
     assert_eq!(
-        meta.give(&maintain(5, 31 * 86_400)).unwrap_err().code,
-        Code::Usage
+        meta.give(&maintain(5, 31 * 86_400)).unwrap_err().kind,
+        ErrorKind::Usage
     );
     let mixed = Race {
         is_mixed: true,

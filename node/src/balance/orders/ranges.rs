@@ -1,13 +1,13 @@
 //! Orders about single ranges: one replica more, less or elsewhere, another leader.
 
 use super::{
-    BY_HAND, Change, Decision, answers, aside, check_view, conflict, is_majority, is_up, known, named,
+    BY_HAND, Change, Decision, ErrorKind, OrderError, aside, check_view, conflict, is_majority, known,
     obstacle, wanted,
 };
 use crate::balance::lost;
-use crate::balance::picture::{Node, Picture, Range};
-use crate::exit::{Code, Failure};
-use crate::merge::MERGED_BYTES_MAX;
+use crate::balance::picture::{Node, Picture, Range, answers, is_up};
+use crate::balance::words::named;
+use crate::meta::limits::MERGED_BYTES_MAX;
 use crate::meta::{Command, NodeState, OperationKind, Planned};
 use multiraft::{GroupId, NodeId};
 
@@ -23,9 +23,10 @@ pub(super) fn weigh(
     id: u64,
     generation: Option<u64>,
     change: Change,
-) -> Result<Decision, Failure> {
+) -> Result<Decision, OrderError> {
     let range = picture.ranges.get(&id).ok_or_else(|| {
-        Failure::new(Code::NotFound, format!("there is no range {id}")).hint("`flotilla range ls` lists them")
+        OrderError::new(ErrorKind::NotFound, format!("there is no range {id}"))
+            .hint("`flotilla range ls` lists them")
     })?;
     let at = At { picture, id, range };
     at.check_ready(generation)?;
@@ -43,7 +44,7 @@ pub(super) fn weigh(
 }
 
 impl At<'_> {
-    fn add(&self, to: Option<u64>) -> Result<Decision, Failure> {
+    fn add(&self, to: Option<u64>) -> Result<Decision, OrderError> {
         let (id, wanted) = (self.id, wanted(self.picture, self.id));
         if self.range.homes.len() >= wanted {
             let why = format!("range {id} has all {wanted} replicas that it should have");
@@ -55,7 +56,7 @@ impl At<'_> {
         Ok(self.plan(OperationKind::AddReplica, to, says))
     }
 
-    fn remove(&self, from: u64) -> Result<Decision, Failure> {
+    fn remove(&self, from: u64) -> Result<Decision, OrderError> {
         self.check_home(from)?;
         let id = self.id;
         let others: Vec<u64> = self
@@ -97,7 +98,7 @@ impl At<'_> {
         Ok(self.plan(OperationKind::RemoveReplica, from, says))
     }
 
-    fn move_to(&self, from: u64, to: Option<u64>) -> Result<Decision, Failure> {
+    fn move_to(&self, from: u64, to: Option<u64>) -> Result<Decision, OrderError> {
         self.check_home(from)?;
         let to = self.target(to, Some(from))?;
         let says = format!(
@@ -108,7 +109,7 @@ impl At<'_> {
         Ok(self.plan(kind, to, says))
     }
 
-    fn lead(&self, to: Option<u64>) -> Result<Decision, Failure> {
+    fn lead(&self, to: Option<u64>) -> Result<Decision, OrderError> {
         let id = self.id;
         let to = match to {
             Some(to) => {
@@ -124,7 +125,7 @@ impl At<'_> {
         Ok(self.plan(OperationKind::TransferLeader, to, says))
     }
 
-    fn merge(&self) -> Result<Decision, Failure> {
+    fn merge(&self) -> Result<Decision, OrderError> {
         let (id, picture) = (self.id, self.picture);
         let next = self
             .range
@@ -164,7 +165,7 @@ impl At<'_> {
     }
 
     /// Refuses a range that cannot change now, or is not what the operator looked at.
-    fn check_ready(&self, generation: Option<u64>) -> Result<(), Failure> {
+    fn check_ready(&self, generation: Option<u64>) -> Result<(), OrderError> {
         check_view(self.picture)?;
         let (id, now) = (self.id, self.range.generation);
         if let Some(then) = generation.filter(|then| *then != now) {
@@ -188,8 +189,8 @@ impl At<'_> {
             .filter(|home| answers(self.picture, self.range, *home));
         match is_majority(there.count(), voters.count()) {
             true => Ok(()),
-            false => Err(Failure::new(
-                Code::NotHealthy,
+            false => Err(OrderError::new(
+                ErrorKind::NotHealthy,
                 format!("range {id} has no majority, and cannot change{}", aside(&down)),
             )
             .hint(lost::advice_or(self.picture, &[id], "start those nodes again"))),
@@ -209,7 +210,7 @@ impl At<'_> {
         down.map(why).collect()
     }
 
-    fn check_home(&self, node: u64) -> Result<(), Failure> {
+    fn check_home(&self, node: u64) -> Result<(), OrderError> {
         if self.range.homes.contains(&node) {
             return Ok(());
         }
@@ -218,7 +219,7 @@ impl At<'_> {
     }
 
     /// The node that a replica goes to: the one that is named, if it can have it, or the best one.
-    fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, Failure> {
+    fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, OrderError> {
         let id = named.map_or_else(|| self.best(leaving), Ok)?;
         let node = known(self.picture, id)?;
         if let Some(why) = self.unfit_to_host(id, node) {
@@ -228,7 +229,7 @@ impl At<'_> {
     }
 
     /// Refuses to bring replicas nearer to each other than they are, or have to be: the scheduler would take that back.
-    fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), Failure> {
+    fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), OrderError> {
         let (picture, crowd) = (self.picture, self.crowding(node, leaving));
         let old = leaving.and_then(|from| picture.nodes.get(&from));
         if old.is_some_and(|old| crowd <= self.crowding(old, leaving)) {
@@ -276,7 +277,7 @@ impl At<'_> {
     }
 
     /// Whoever keeps the replicas apart best, and then has the fewest.
-    fn best(&self, leaving: Option<u64>) -> Result<u64, Failure> {
+    fn best(&self, leaving: Option<u64>) -> Result<u64, OrderError> {
         let nodes = self.picture.nodes.iter();
         let able = nodes
             .clone()
@@ -321,7 +322,7 @@ impl At<'_> {
     }
 
     /// The replica's node that leads the fewest ranges, but for the one that leads this one.
-    fn heir(&self) -> Result<u64, Failure> {
+    fn heir(&self) -> Result<u64, OrderError> {
         let homes = self.range.homes.iter().copied();
         let others: Vec<u64> = homes.filter(|home| self.range.leader != Some(*home)).collect();
         let able = others.iter().filter(|home| self.unfit_to_lead(**home).is_none());

@@ -1,8 +1,8 @@
 //! Orders about how replicas are placed.
 
-use super::{Decision, after, check_room, conflict, named};
+use super::{Decision, ErrorKind, OrderError, after, check_room, conflict};
 use crate::balance::picture::{Node, Picture};
-use crate::exit::{Code, Failure};
+use crate::balance::words::named;
 use crate::meta::limits::{LABELS_MAX, SPREAD_MAX};
 use crate::meta::{Command, Settings};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ pub struct Rules {
     pub ranges: Option<u32>,
 }
 
-pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, Failure> {
+pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, OrderError> {
     let (now, rules) = (&picture.settings, rules.clone());
     let settings = Settings {
         replicas: rules.replicas.unwrap_or(now.replicas),
@@ -55,7 +55,7 @@ pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, Failur
     Ok(Decision::send(command, says))
 }
 
-fn check_numbers(settings: &Settings) -> Result<(), Failure> {
+fn check_numbers(settings: &Settings) -> Result<(), OrderError> {
     let why = if settings.replicas.is_multiple_of(2) || settings.replicas > 7 {
         "a range has 1, 3, 5 or 7 replicas: an even number tolerates no more failures than the odd number below it".to_owned()
     } else if settings.spread.len() > SPREAD_MAX {
@@ -65,11 +65,11 @@ fn check_numbers(settings: &Settings) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    Err(Failure::new(Code::Usage, why))
+    Err(OrderError::new(ErrorKind::Usage, why))
 }
 
 /// Refuses a label that keeps nothing apart.
-fn check_spread(picture: &Picture, label: &str) -> Result<(), Failure> {
+fn check_spread(picture: &Picture, label: &str) -> Result<(), OrderError> {
     let serving = picture.nodes.iter().filter(|(_, node)| node.state.serves());
     let value = |node: &Node| node.labels.get(label).cloned();
     let without: Vec<u64> = serving

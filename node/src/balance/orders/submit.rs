@@ -2,9 +2,8 @@
 //! If another order came first, it is checked again. The command line, the node and the simulator share this.
 
 use super::conditions::condition_for;
-use super::{BY_HAND, Decision, Order, refusal, weigh};
+use super::{BY_HAND, Decision, ErrorKind, Order, OrderError, refusal, weigh};
 use crate::balance::picture::Picture;
-use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Command, Ending, Failed, NodeState, Refused};
 use multiraft::NodeId;
 
@@ -15,7 +14,7 @@ const ATTEMPTS_MAX: usize = 200;
 /// The connection to the meta group.
 pub trait Channel {
     /// A refused order, or a failed request.
-    type Error: From<Failure>;
+    type Error: From<OrderError>;
 
     /// Returns the current picture.
     fn picture(&self) -> impl Future<Output = Result<Picture, Self::Error>>;
@@ -68,7 +67,7 @@ pub async fn submit<C: Channel>(channel: &C, order: &Order) -> Result<Submitted,
         }
     }
     let why = format!("the order conflicted with other changes {ATTEMPTS_MAX} times; last: {conflict}");
-    let failure = Failure::new(Code::TimedOut, why).hint("nothing was changed; give the order again");
+    let failure = OrderError::new(ErrorKind::TimedOut, why).hint("nothing was changed; give the order again");
     Err(failure.into())
 }
 
@@ -84,7 +83,7 @@ async fn send_checked<C: Channel>(
         (None, Command::Stay { node }) => stay_in_steps(channel, *node).await?,
         (None, _) => channel.send(command).await?,
     };
-    answer.ok_or_else(|| Failure::new(Code::Failed, Failed::Outdated.to_string()).into())
+    answer.ok_or_else(|| OrderError::new(ErrorKind::Failed, Failed::Outdated.to_string()).into())
 }
 
 /// Does what `Command::Stay` does, with commands that older nodes know.
@@ -116,24 +115,27 @@ async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<A
 ///
 /// # Errors
 /// Fails with the matching exit code if the meta group refused the order.
-pub fn operation_of(answer: Answer) -> Result<Option<u64>, Failure> {
+pub fn operation_of(answer: Answer) -> Result<Option<u64>, OrderError> {
     match answer {
         Answer::Begun(id) => Ok(Some(id)),
         Answer::Done => Ok(None),
-        Answer::Refused(refused) => Err(Failure::new(code_of(&refused), refused.to_string())),
-        _ => Err(Failure::new(Code::Failed, Failed::NotUnderstood.to_string())),
+        Answer::Refused(refused) => Err(OrderError::new(kind_of(&refused), refused.to_string())),
+        _ => Err(OrderError::new(
+            ErrorKind::Failed,
+            Failed::NotUnderstood.to_string(),
+        )),
     }
 }
 
-fn code_of(refused: &Refused) -> Code {
+fn kind_of(refused: &Refused) -> ErrorKind {
     match refused {
-        Refused::UnknownNode { .. } | Refused::NoSuchOperation { .. } => Code::NotFound,
+        Refused::UnknownNode { .. } | Refused::NoSuchOperation { .. } => ErrorKind::NotFound,
         Refused::Busy { .. }
         | Refused::Stale { .. }
         | Refused::Changed(_)
         | Refused::Ended { .. }
         | Refused::Left { .. }
-        | Refused::Unfit(_) => Code::Conflict,
-        _ => Code::Failed,
+        | Refused::Unfit(_) => ErrorKind::Conflict,
+        _ => ErrorKind::Failed,
     }
 }

@@ -46,11 +46,11 @@ fn place(picture: &mut Picture, range: u64, homes: &[u64]) {
     picture.ranges.get_mut(&range).unwrap().homes = homes.to_vec();
 }
 
-fn wish(picture: &Picture, node: u64, wish: Wish) -> Result<Decision, Failure> {
+fn wish(picture: &Picture, node: u64, wish: Wish) -> Result<Decision, OrderError> {
     weigh(picture, &Order::Node { node, wish })
 }
 
-fn change(picture: &Picture, change: Change) -> Result<Decision, Failure> {
+fn change(picture: &Picture, change: Change) -> Result<Decision, OrderError> {
     let order = Order::Range {
         range: 2,
         generation: None,
@@ -59,22 +59,22 @@ fn change(picture: &Picture, change: Change) -> Result<Decision, Failure> {
     weigh(picture, &order)
 }
 
-fn rules(picture: &Picture, rules: Rules) -> Result<Decision, Failure> {
+fn rules(picture: &Picture, rules: Rules) -> Result<Decision, OrderError> {
     weigh(picture, &Order::Rules(rules))
 }
 
 /// Why an order is refused, with its code.
-fn refused(outcome: Result<Decision, Failure>) -> (Code, String) {
+fn refused(outcome: Result<Decision, OrderError>) -> (ErrorKind, String) {
     let failure = outcome.expect_err("it is refused");
-    (failure.code, failure.message)
+    (failure.kind, failure.message)
 }
 
-fn why(outcome: Result<Decision, Failure>) -> String {
+fn why(outcome: Result<Decision, OrderError>) -> String {
     refused(outcome).1
 }
 
 /// The state that a node comes to; None: nothing is sent.
-fn becomes(outcome: Result<Decision, Failure>) -> Option<NodeState> {
+fn becomes(outcome: Result<Decision, OrderError>) -> Option<NodeState> {
     outcome
         .expect("it is not refused")
         .command
@@ -85,7 +85,7 @@ fn becomes(outcome: Result<Decision, Failure>) -> Option<NodeState> {
         })
 }
 
-fn planned(outcome: Result<Decision, Failure>) -> (OperationKind, u64) {
+fn planned(outcome: Result<Decision, OrderError>) -> (OperationKind, u64) {
     match outcome.expect("it is not refused").command {
         Some(Command::Begin(planned)) => (planned.kind, planned.node.0),
         other => panic!("{other:?}"),
@@ -105,7 +105,7 @@ fn nodes_that_are_unknown_or_have_left_get_no_orders() {
     ] {
         assert_eq!(
             refused(wish(&picture, 9, order)),
-            (Code::NotFound, "there is no node 9".to_owned())
+            (ErrorKind::NotFound, "there is no node 9".to_owned())
         );
         if matches!(order, Wish::Decommission | Wish::Replace) {
             assert_eq!(wish(&picture, 4, order).expect("it is done").command, None);
@@ -113,14 +113,14 @@ fn nodes_that_are_unknown_or_have_left_get_no_orders() {
         }
         let (code, why) = refused(wish(&picture, 4, order));
         assert!(
-            code == Code::Conflict && why.contains("has left the cluster for good"),
+            code == ErrorKind::Conflict && why.contains("has left the cluster for good"),
             "{why}"
         );
     }
     let labels = BTreeMap::from([("zone".to_owned(), None)]);
     assert_eq!(
         refused(weigh(&picture, &Order::Label { node: 9, labels })).0,
-        Code::NotFound
+        ErrorKind::NotFound
     );
 }
 
@@ -148,7 +148,7 @@ fn a_drain_that_would_stop_ranges_names_them_and_who_is_missing() {
     assert_eq!(
         refused(wish(&picture, 5, Wish::Drain)),
         (
-            Code::Conflict,
+            ErrorKind::Conflict,
             "range 2 would have no majority without node 5 (node 4 is down)".to_owned()
         )
     );
@@ -157,7 +157,7 @@ fn a_drain_that_would_stop_ranges_names_them_and_who_is_missing() {
     assert_eq!(
         refused(wish(&two, 1, Wish::Drain)),
         (
-            Code::Conflict,
+            ErrorKind::Conflict,
             "ranges 1 (the meta group), 2, 3, 4, 5 would have no majority without node 1".to_owned()
         )
     );
@@ -213,7 +213,10 @@ fn a_decommission_that_leaves_too_few_nodes_is_refused() {
     let picture = cluster(3, 3);
     assert_eq!(
         refused(wish(&picture, 3, Wish::Decommission)),
-        (Code::Conflict, "2 nodes would be left for 3 replicas".to_owned())
+        (
+            ErrorKind::Conflict,
+            "2 nodes would be left for 3 replicas".to_owned()
+        )
     );
     let mut picture = cluster(5, 3);
     (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
@@ -261,7 +264,7 @@ fn who_hears_few_nodes_moves_nothing() {
     let mut picture = cluster(4, 3);
     picture.hold = "only 1 of 4 nodes were heard".to_owned();
     let expected = (
-        Code::NotHealthy,
+        ErrorKind::NotHealthy,
         "nothing is moved now: only 1 of 4 nodes were heard".to_owned(),
     );
     assert_eq!(refused(wish(&picture, 1, Wish::Drain)), expected);
@@ -278,11 +281,11 @@ fn a_range_that_changes_or_has_changed_is_left_alone() {
         change: Change::Lead { to: None },
     };
     assert!(weigh(&picture, &order(2, 3)).is_ok());
-    assert_eq!(refused(weigh(&picture, &order(9, 3))).0, Code::NotFound);
+    assert_eq!(refused(weigh(&picture, &order(9, 3))).0, ErrorKind::NotFound);
     assert_eq!(
         refused(weigh(&picture, &order(2, 2))),
         (
-            Code::Conflict,
+            ErrorKind::Conflict,
             "range 2 has generation 3 by now, not 2".to_owned()
         )
     );
@@ -314,7 +317,7 @@ fn a_range_without_a_majority_cannot_change() {
     assert_eq!(
         refused(change(&picture, Change::Remove { from: 3 })),
         (
-            Code::NotHealthy,
+            ErrorKind::NotHealthy,
             "range 2 has no majority, and cannot change (node 2 is down, node 3 is down)".to_owned()
         )
     );
@@ -369,7 +372,7 @@ fn a_replica_goes_only_where_one_may_be() {
         (kind, 4)
     );
     assert_eq!(why(to(&picture, 2)), "range 2 has a replica on node 2 already");
-    assert_eq!(refused(to(&picture, 9)).0, Code::NotFound);
+    assert_eq!(refused(to(&picture, 9)).0, ErrorKind::NotFound);
     assert_eq!(
         why(change(&picture, Change::Move { from: 4, to: None })),
         "range 2 has no replica on node 4"
@@ -471,7 +474,7 @@ fn rules_that_cannot_be_met_are_refused() {
         replicas: Some(count),
         ..Rules::default()
     };
-    assert_eq!(refused(rules(&picture, replicas(4))).0, Code::Usage);
+    assert_eq!(refused(rules(&picture, replicas(4))).0, ErrorKind::Usage);
     assert!(why(rules(&picture, replicas(5))).starts_with("3 nodes would be left for 5 replicas"));
     assert!(rules(&picture, replicas(1)).is_ok());
     assert_eq!(

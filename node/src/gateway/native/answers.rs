@@ -2,10 +2,11 @@
 
 use super::commands::Asked;
 use crate::kv::{self, Answer, Failure};
+use crate::rejection::refused;
 use bytes::Bytes;
 use flotilla_client::limits::RESPONSE_BYTES_MAX;
 use flotilla_client::protocol::{Reason, Rejection, Response, Row, Slice, Version, Versioned};
-use multiraft::{Outcome, Refusal};
+use multiraft::Outcome;
 
 /// The response to a request that had this outcome.
 pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes {
@@ -32,19 +33,6 @@ fn within_limit(payload: Bytes, version: Version) -> Bytes {
         }
         false => payload,
     }
-}
-
-/// What a client is told of a refusal.
-pub(crate) fn refused(refusal: Refusal) -> Rejection {
-    Rejection::Refused(match refusal {
-        Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_) => {
-            Reason::NoLeader
-        }
-        Refusal::Overloaded => Reason::Overloaded,
-        Refusal::NoSpace => Reason::NoSpace,
-        Refusal::Stopping => Reason::Stopping,
-        Refusal::TooLarge => return Rejection::BadRequest("too large for one log entry".to_string()),
-    })
 }
 
 fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {

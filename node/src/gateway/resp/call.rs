@@ -9,7 +9,8 @@ use super::part::{Keys, Part};
 use super::reply::{Protocol, Refused, Reply};
 use super::shape::Shape;
 use super::spec::{Spec, takes};
-use crate::kv::command::{EXEC_RULES, key_in};
+use crate::kv::command::key_in;
+use crate::kv::feature_level::EXEC_LEVEL;
 use crate::kv::{self, Query, number, tag};
 use crate::service::{Kind, Target};
 use bytes::{Bytes, BytesMut};
@@ -213,7 +214,7 @@ impl<'a> Call<'a> {
 
     /// Refuses what older nodes do not know, while there are some.
     pub(super) fn demand_new_nodes(&self) -> Result<(), Refused> {
-        if self.node.service.allows(EXEC_RULES) {
+        if self.node.service.allows(EXEC_LEVEL) {
             return Ok(());
         }
         let name = self.spec.name.to_uppercase();

@@ -2,7 +2,7 @@
 
 use super::RespOptions;
 use super::tests::Rig;
-use crate::meta::command::FENCING_RULES;
+use crate::kv::feature_level::FENCING_LEVEL;
 use crate::service::Kind;
 use multiraft::{Outcome, Refusal};
 use std::time::Duration;
@@ -91,7 +91,7 @@ fn a_flush_whose_answer_is_lost_goes_on() {
 #[test]
 fn a_flush_whose_answer_is_lost_is_not_repeated_without_a_fence() {
     let mut rig = flushing(Duration::from_secs(60));
-    rig.service.set_rules(FENCING_RULES - 1);
+    rig.service.set_rules(FENCING_LEVEL - 1);
     let reply = flushed(&mut rig, [Some(Outcome::Unknown), None]);
     assert!(reply.starts_with("-UNKNOWN "), "{reply}");
 }

@@ -2,9 +2,9 @@
 
 use super::cursors::Cursors;
 use super::room::Room;
+use crate::service::slow::SlowLog;
+use crate::service::top::Top;
 use crate::service::{Caller, Service};
-use crate::slow::SlowLog;
-use crate::top::Top;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -23,7 +23,7 @@ use super::room::Share;
 use super::shape::{Shape, refusal_text, unreadable_text, write_answer};
 use super::spec::Spec;
 use crate::kv::Answer;
-use crate::kv::command::EXEC_RULES;
+use crate::kv::feature_level::EXEC_LEVEL;
 use crate::kv::growth::growth;
 use crate::service::{Caller, Kind, Request, Service, Source};
 use bytes::{Bytes, BytesMut};
@@ -439,7 +439,7 @@ impl Pipeline {
         order.leave(number, claim);
         let again = order.again();
         let service = &self.service;
-        let ready = order.next(self.usual, || service.allows(EXEC_RULES));
+        let ready = order.next(self.usual, || service.allows(EXEC_LEVEL));
         if order.is_idle() {
             self.orders.remove(&claim.group);
         }

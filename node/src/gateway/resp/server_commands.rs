@@ -7,8 +7,8 @@ use super::gather::{Gather, Join};
 use super::node::COMPATIBLE_VERSION;
 use super::part::count_part;
 use super::reply::Refused;
+use crate::kv::feature_level::FENCING_LEVEL;
 use crate::kv::glob;
-use crate::meta::command::FENCING_RULES;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -35,7 +35,7 @@ pub(super) fn flush(call: &mut Call<'_>) -> Outcome {
         );
     }
     // Without a fence, the first attempt could arrive after the reply and delete later writes.
-    let retry_time = match call.node.service.allows(FENCING_RULES) {
+    let retry_time = match call.node.service.allows(FENCING_LEVEL) {
         true => call.node.options.request_timeout,
         false => Duration::ZERO,
     };

@@ -5,7 +5,7 @@ use super::session::Session;
 use super::table::specs;
 use super::testing::MemoryService;
 use super::{Client, Node, RespOptions};
-use crate::kv::command::EXEC_RULES;
+use crate::kv::feature_level::EXEC_LEVEL;
 use crate::service::Kind;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -89,7 +89,7 @@ const RIGHT: GroupId = GroupId(3);
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_rules(EXEC_RULES - 1); // each goes for itself
+    rig.service.set_rules(EXEC_LEVEL - 1); // each goes for itself
     rig.service.hold();
     assert_eq!(rig.send("SET a 1\nGET a\nGET z\nSET a 2\nGET a\n"), "");
     assert_eq!(

@@ -4,7 +4,7 @@
 use super::call::{Call, Outcome, wrong_arity};
 use super::reply::Reply;
 use crate::kv::number;
-use crate::slow::Slow;
+use crate::service::slow::Slow;
 
 /// CLUSTER and what belongs to it: a client of Redis Cluster would look for keys at nodes by a rule that is not ours. Every node
 /// takes every key.

@@ -8,7 +8,7 @@ use super::limits::{EXEC_BYTES_MAX, PAYLOAD_BYTES_MAX, WATCHED_MAX};
 use super::part::{Keys, Part};
 use super::reply::{Refused, Reply};
 use super::spec::Spec;
-use crate::kv::command::EXEC_RULES;
+use crate::kv::feature_level::EXEC_LEVEL;
 use crate::kv::{Command, Query, Slice, Step};
 use crate::service::Kind;
 use bytes::{Bytes, BytesMut};
@@ -128,7 +128,7 @@ pub(super) fn exec(call: &mut Call<'_>) -> Outcome {
     let key = transaction.key.expect("what has a key was queued or watched");
     let send = |command: &Command<'_>| call.part(&key, Keys::Several, Kind::Write, command.encode());
     let steps = plan.parts.iter().map(step_of).collect();
-    let part = if call.node.service.allows(EXEC_RULES) {
+    let part = if call.node.service.allows(EXEC_LEVEL) {
         let bytes_max = EXEC_BYTES_MAX as u64;
         send(&Command::Exec {
             watched,

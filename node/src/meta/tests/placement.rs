@@ -214,7 +214,7 @@ fn only_what_older_nodes_do_not_know_waits_for_them() {
     ];
     assert!(
         new.iter()
-            .all(|command| command.rules() == command::PLACEMENT_RULES)
+            .all(|command| command.rules() == crate::kv::feature_level::PLACEMENT_LEVEL)
     );
 }
 

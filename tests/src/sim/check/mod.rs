@@ -20,7 +20,7 @@ mod write_order;
 use super::clock::Nanos;
 use super::disk::{GroupLog, Held, Ledger};
 use super::machine::{Heard, List, Step};
-use flotilla::descriptor::RangeDescriptor;
+use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::wire::GroupMessage;
 use multiraft::{Birth, EntryId, GroupId, GroupWrite, Index, NodeId, ReplicaId, Status};
 use std::fmt;

@@ -8,7 +8,7 @@
 use super::{Verdict, View, require};
 use crate::sim::keys;
 use crate::sim::machine::{Applied, Merging, State};
-use flotilla::descriptor::RangeDescriptor;
+use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::{Birth, EntryId, GroupId, Index, NodeId, SplitChild};
 use std::collections::BTreeMap;
 use std::sync::Arc;

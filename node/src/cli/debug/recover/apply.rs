@@ -6,10 +6,10 @@ use super::plan::{NewMeta, Plan, Seen};
 use super::{ApplyArguments, PLAN, read, render, warn};
 use crate::cli::debug::{failure, open, open_cluster_file};
 use crate::cli::output::{self, Format, KeyFormat};
-use crate::cluster::cluster_file::ClusterFile;
-use crate::cluster::recovery::{Unfinished, blocks_between, take_out};
+use crate::cluster::cluster_file::{ClusterFile, Unfinished};
+use crate::cluster::recovery::{blocks_between, take_out};
 use crate::exit::{Code, Failure};
-use crate::meta::command::PLACEMENT_RULES;
+use crate::kv::feature_level::PLACEMENT_LEVEL;
 use crate::meta::encoding::Described;
 use crate::meta::limits::GRANT_IDS_MAX;
 use crate::meta::{self, Command, Member, NodeState};
@@ -155,7 +155,7 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
         let count = GRANT_IDS_MAX;
         commands.extend((0..blocks).map(|_| Command::Grant { node, count }));
     }
-    if notes.use_rules(PLACEMENT_RULES) {
+    if notes.use_rules(PLACEMENT_LEVEL) {
         commands.extend(plan.new_meta.iter().flat_map(restore));
         commands.extend(plan.lost.iter().map(|lost| take_out(NodeId(*lost))));
     }

@@ -5,13 +5,13 @@ use super::info::Parent;
 use super::plan::{Host, Item, Plan, Survivor, TERMS};
 use super::replay::{MergeRows, Replay, has_state, in_force, last, repair_step};
 use super::span::{Key, Range};
-use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
 use crate::kv::Slice;
-use crate::merge::Merge;
-use crate::merge::steps::incoming;
 use crate::meta::Command;
-use crate::split::{NewRange, PARTS_MAX, Part, Split};
+use crate::meta::descriptor::RangeDescriptor;
+use crate::range_ops::merge::Merge;
+use crate::range_ops::merge::steps::incoming;
+use crate::range_ops::split::{NewRange, PARTS_MAX, Part, Split};
 use bytes::Bytes;
 use multiraft::{
     Birth, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Life, LogBatch, Membership, NodeId,

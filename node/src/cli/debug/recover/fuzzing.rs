@@ -6,8 +6,8 @@ use super::plan::Plan;
 use super::replay::MergeRows;
 use super::{INFO, PLAN, checked_plan, parse, render, write};
 use crate::cli::output::{Format, KeyFormat};
-use crate::descriptor::RangeDescriptor;
 use crate::fuzzing::RecoveryFiles;
+use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{
     Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Restored, RestoredGroup, Stamp,

@@ -1,14 +1,14 @@
 //! The output of `collect`: each replica of a stopped node as it would be once its whole log is applied. This file only reads.
 
-use super::replay::{MergeRows, Replay, has_state, in_force, last, needs_data, unapplied};
+use super::replay::{Absorb, MergeRows, Replay, has_state, in_force, last, needs_data, unapplied};
 use super::span::Range;
 use crate::cli::debug::failure;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::Failure;
-use crate::merge::steps::{FROZEN, absorbed, incoming};
 use crate::meta::{self, NodeState, Settings};
 use crate::options::values::hex;
-use crate::split::NewRange;
+use crate::range_ops::merge::steps::{FROZEN, absorbed, incoming};
+use crate::range_ops::split::NewRange;
 use bytes::Bytes;
 use multiraft::{EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup};
 use serde::{Deserialize, Serialize};
@@ -123,17 +123,6 @@ pub(super) struct MappedRange {
     pub(super) range: Range,
     /// The node of each replica.
     pub(super) nodes: BTreeMap<u64, u64>,
-}
-
-/// An entry by which a range takes the keys of its right neighbour.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Absorb {
-    pub(super) index: u64,
-    /// The range before it.
-    pub(super) left: Range,
-    /// The neighbour, and what it was when it froze.
-    pub(super) id: u64,
-    pub(super) right: Range,
 }
 
 /// An entry of a log. The one that is further by Raft's rule is greater.

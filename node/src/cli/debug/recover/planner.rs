@@ -9,8 +9,9 @@
 //! A range that has its majority is recovered too if the plan depends on its log, for example to end a merge. That loses nothing, because
 //! its best replica has every committed entry. If some nodes have no file and are not lost, only steps 1 and 4 are safe.
 
-use super::info::{Absorb, Info, Replica, Unborn};
+use super::info::{Info, Replica, Unborn};
 use super::plan::{Host, IDS_PER_RANGE, Item, Loss, Missing, NewMeta, Plan, Seen, TERMS, Verdict};
+use super::replay::Absorb;
 use super::span::{Key, Range, Span};
 use super::survey::Survey;
 use super::unused;

@@ -3,8 +3,8 @@
 use super::change::{Change, Effect};
 use super::plan::{Item, Loss, Missing, Obstacle, Plan, UnusedCopy, Verdict};
 use super::span::Span;
-use crate::cli::cluster::bound;
 use crate::cli::output::{Align, Format, KeyFormat, json_list, table};
+use crate::cli::range_table::bound;
 use multiraft::GroupId;
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -3,18 +3,18 @@
 //! The data is ignored, unless the range's clock is being repaired. Such a range rejects splits and merges until the repair has visited all
 //! keys, so the replay must then apply every command in order to know at which entry the repair ends.
 
-use super::info::Absorb;
 use super::span::Range;
-use crate::descriptor::RangeDescriptor;
 use crate::exit::{Code, Failure};
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::split::rows_of;
 use crate::kv::{self, Applier, Command, Inherited};
-use crate::merge::is_merge;
-use crate::merge::steps::{Frozen, Merging, Neighbour, is_taking};
-use crate::split::{NewRange, Split, is_split};
+use crate::meta::descriptor::RangeDescriptor;
+use crate::range_ops::merge::is_merge;
+use crate::range_ops::merge::steps::{Frozen, Merging, Neighbour, is_taking};
+use crate::range_ops::split::{NewRange, Split, is_split};
 use bytes::Bytes;
 use multiraft::{Entry, EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup, Stamp};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The rows in which a range records its merges and clock repairs, or all of its rows if [`needs_data`] says so.
@@ -208,4 +208,15 @@ pub(super) fn has_state(found: &RestoredGroup) -> bool {
 pub(super) fn unapplied(restored: &Restored) -> impl Iterator<Item = &Entry> {
     let entries = restored.entries.iter();
     entries.filter(|entry| entry.id.index > restored.applied)
+}
+
+/// An entry by which a range takes the keys of its right neighbour.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Absorb {
+    pub(super) index: u64,
+    /// The range before it.
+    pub(super) left: Range,
+    /// The neighbour, and what it was when it froze.
+    pub(super) id: u64,
+    pub(super) right: Range,
 }

@@ -1,7 +1,7 @@
 //! Keys and spans of keys as they appear in the files of a recovery, and the arithmetic on spans.
 
 use crate::cli::output::json_bytes;
-use crate::descriptor::RangeDescriptor;
+use crate::meta::descriptor::RangeDescriptor;
 use crate::options::values::unhex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

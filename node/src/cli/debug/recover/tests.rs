@@ -5,15 +5,15 @@ use super::span::Key;
 use super::*;
 use crate::cluster::cluster_file::Founding;
 use crate::cluster::placement::Placement;
-use crate::descriptor::RangeDescriptor;
 use crate::kv::clock_repair::Repair;
 use crate::kv::split::Totals;
 use crate::kv::{self, Condition, Lifetime, Slice};
-use crate::merge::Merge;
+use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::encoding::Described;
 use crate::meta::{Addresses, Command, Member};
 use crate::options::values::hex;
-use crate::split::{Part, Split};
+use crate::range_ops::merge::Merge;
+use crate::range_ops::split::{Part, Split};
 use bytes::Bytes;
 use multiraft::{
     Completion, CompletionSink, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Life, LogBatch,

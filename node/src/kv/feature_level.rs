@@ -1,0 +1,25 @@
+//! Feature levels, which keep a node from proposing a command that another replica cannot apply.
+//!
+//! A replica skips a command that it cannot decode, while newer replicas apply it, so their states would
+//! diverge. Each command therefore names the level that introduced it, and is proposed only once every node
+//! of the cluster has reported that level (`Service::allows`).
+//!
+//! A release that adds commands adds one level here, and makes it [`CURRENT_LEVEL`]. `cluster.json` and the
+//! heartbeats store the level in fields named `rules`.
+
+/// The level of commands that every release can apply. They are proposed without a check. Nodes of 0.1.0
+/// report no level, which counts as 1.
+pub const BASE_LEVEL: u16 = 0;
+
+/// The level that introduced `Exec`, `Copy`, `SetBit` and `Combine`.
+pub const EXEC_LEVEL: u16 = 2;
+
+/// The level that introduced the commands that move replicas.
+pub const PLACEMENT_LEVEL: u16 = 3;
+
+/// The level that introduced fenced forwarded writes, conditional admin requests and the repair of a range's
+/// clock.
+pub const FENCING_LEVEL: u16 = 4;
+
+/// The highest level that this build can apply.
+pub const CURRENT_LEVEL: u16 = FENCING_LEVEL;

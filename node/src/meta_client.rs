@@ -1,0 +1,276 @@
+//! Asks the meta group: async functions over `Service`, which forwards, resends and knows deadlines. Whether and when to ask is its callers' business.
+
+mod due;
+pub mod ids;
+
+pub use due::Due;
+pub use ids::Ids;
+
+use crate::kv::feature_level::FENCING_LEVEL;
+use crate::meta::Failed;
+use crate::meta::answer::{Answer, Fleet, KnownRange, Overview, Placement, Refused};
+use crate::meta::command::{Command, Reported};
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::limits::PAGE_ROWS_MAX;
+use crate::meta::query::Query;
+use crate::meta::record::{Ending, JournalEntry, Member, Operation, Planned};
+use crate::service::{self, Kind, Request, Service, Target};
+use bytes::Bytes;
+use multiraft::{GroupId, NodeId, Outcome};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Speaks with the meta group. Cheap to clone.
+#[derive(Clone)]
+pub struct MetaClient {
+    service: Arc<dyn Service>,
+    timeout: Duration,
+}
+
+impl MetaClient {
+    /// A client whose requests take no longer than this.
+    pub fn new(service: Arc<dyn Service>, timeout: Duration) -> MetaClient {
+        MetaClient { service, timeout }
+    }
+
+    /// Joins, or joins again with the same file.
+    pub async fn join(&self, file: u128, member: Member) -> Result<(), Failed> {
+        self.done(&Command::Join { file, member }).await
+    }
+
+    /// Presents a node that has joined anew.
+    pub async fn update(&self, member: Member) -> Result<(), Failed> {
+        self.done(&Command::Update(member)).await
+    }
+
+    /// Ids that nobody was given before. What is lost on the way is lost for ever.
+    pub async fn grant(&self, node: NodeId, count: u64) -> Result<Range<u64>, Failed> {
+        match self.write(&Command::Grant { node, count }).await? {
+            Answer::Block { first, end } => Ok(first..end),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Reports ranges that this node leads; the ids of those that meta knows better.
+    pub async fn report(&self, node: NodeId, ranges: Vec<Reported>) -> Result<Vec<GroupId>, Failed> {
+        match self.write(&Command::Report { node, ranges }).await? {
+            Answer::Reported { refused, .. } => Ok(refused.into_iter().map(GroupId).collect()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// The nodes and the meta group's own replicas; without them if this version is the newest.
+    pub async fn fleet(&self, known_version: u64) -> Result<Fleet, Failed> {
+        match self.read(&Query::Fleet { known_version }).await? {
+            Answer::Fleet(fleet) => Ok(fleet),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// A page of the map: ranges that end behind `from`, and where to go on.
+    pub async fn ranges(
+        &self,
+        from: &[u8],
+        limit: u32,
+    ) -> Result<(Vec<KnownRange>, Option<Vec<u8>>), Failed> {
+        let from = from.to_vec();
+        match self.read(&Query::Ranges { from, limit }).await? {
+            Answer::Ranges { ranges, next } => Ok((ranges, next)),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Reads the map page by page as long as something is missing. Ranges that have no replica on a node are known to the meta
+    /// group alone, until somebody asks for their keys.
+    pub async fn read_map(
+        &self,
+        is_missing: impl Fn() -> bool,
+        learn: impl Fn(&[RangeDescriptor]),
+    ) -> Result<(), Failed> {
+        let mut from = Some(Vec::new());
+        while let Some(start) = from.take_if(|_| is_missing()) {
+            let (ranges, next) = self.ranges(&start, PAGE_ROWS_MAX).await?;
+            let ranges: Vec<RangeDescriptor> = ranges.into_iter().map(|known| known.range.0).collect();
+            learn(&ranges);
+            from = next;
+        }
+        Ok(())
+    }
+
+    /// The whole map, as of several moments if it is long.
+    pub async fn map(&self) -> Result<Vec<KnownRange>, Failed> {
+        let (mut map, mut from) = (Vec::new(), Some(Vec::new()));
+        while let Some(start) = from {
+            let (page, next) = self.ranges(&start, PAGE_ROWS_MAX).await?;
+            map.extend(page);
+            from = next;
+        }
+        Ok(map)
+    }
+
+    /// Gets ids for this node if it is short of them.
+    pub async fn replenish(&self, node: NodeId, ids: &Ids) -> Result<(), Failed> {
+        if let Some(count) = ids.shortage() {
+            ids.refill(self.grant(node, count).await?);
+        }
+        Ok(())
+    }
+
+    /// Founds the cluster; nothing happens if that was done.
+    pub async fn bootstrap(&self, command: &Command) -> Result<(), Failed> {
+        self.done(command).await
+    }
+
+    /// Asks every leader to report all its ranges.
+    pub async fn resync(&self) -> Result<(), Failed> {
+        self.done(&Command::Resync).await
+    }
+
+    /// Begins an operation; its id.
+    pub async fn begin(&self, planned: Planned) -> Result<u64, Failed> {
+        match self.write(&Command::Begin(planned)).await? {
+            Answer::Begun(id) => Ok(id),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Says what an operation does now.
+    pub async fn progress(&self, id: u64, step: String) -> Result<(), Failed> {
+        self.done(&Command::Progress { id, step }).await
+    }
+
+    /// Ends an operation.
+    pub async fn end(&self, id: u64, ending: Ending, reason: String) -> Result<(), Failed> {
+        self.done(&Command::End { id, ending, reason }).await
+    }
+
+    /// Writes down what was done already; its id as an operation.
+    pub async fn record(&self, planned: Planned, step: String) -> Result<u64, Failed> {
+        match self.write(&Command::Record { planned, step }).await? {
+            Answer::Begun(id) => Ok(id),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Operations under way and the last ones that ended.
+    pub async fn operations(&self) -> Result<Vec<Operation>, Failed> {
+        match self.read(&Query::Operations).await? {
+            Answer::Operations(operations) => Ok(operations),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Decisions before this number (0: from the newest on), newest first.
+    pub async fn journal(&self, before: u64, limit: u32) -> Result<Vec<JournalEntry>, Failed> {
+        match self.read(&Query::Journal { before, limit }).await? {
+            Answer::Journal(entries) => Ok(entries),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// The whole at a glance, with so many of the newest decisions.
+    pub async fn overview(&self, journal: u32) -> Result<Overview, Failed> {
+        match self.read(&Query::Overview { journal }).await? {
+            Answer::Overview(overview) => Ok(*overview),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn done(&self, command: &Command) -> Result<(), Failed> {
+        match self.write(command).await? {
+            Answer::Done => Ok(()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// What moves now, and how replicas are placed.
+    pub async fn placement(&self) -> Result<Placement, Failed> {
+        match self.read(&Query::Placement).await? {
+            Answer::Placement(placement) => Ok(placement),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns the end of each announced maintenance in milliseconds since 1970, by node.
+    pub async fn maintenance(&self) -> Result<BTreeMap<u64, u64>, Failed> {
+        match self.read(&Query::Maintenance).await? {
+            Answer::Maintenance(ends) => Ok(ends),
+            // The leader has an older version, so no maintenance can have been announced.
+            Answer::Refused(Refused::Undecodable) => Ok(BTreeMap::new()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns the group's clock as of its last entry, in milliseconds since 1970. While maintenance is announced, the
+    /// scheduler adds an entry every second. A leader that is too old for maintenance refuses the query.
+    pub async fn clock(&self) -> Result<u64, Failed> {
+        match self.read(&Query::Clock).await? {
+            Answer::Clock(clock) => Ok(clock),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns `true` if all nodes can apply `Command::Conditional`.
+    pub fn enforces_conditions(&self) -> bool {
+        self.service.allows(FENCING_LEVEL)
+    }
+
+    /// Which of these groups are over, each with the one that has its keys since.
+    pub async fn merged(&self, groups: Vec<GroupId>) -> Result<Vec<(GroupId, GroupId)>, Failed> {
+        let groups = groups.into_iter().map(|group| group.0).collect();
+        match self.read(&Query::Merged { groups }).await? {
+            Answer::Merged(merged) => {
+                let merged = merged.into_iter();
+                Ok(merged
+                    .map(|(group, into)| (GroupId(group), GroupId(into)))
+                    .collect())
+            }
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// A group is over: its neighbour has absorbed it.
+    pub async fn end_group(&self, group: GroupId, into: GroupId) -> Result<(), Failed> {
+        self.done(&Command::Merged { group, into }).await
+    }
+
+    /// Passes on what an operator wants, in whatever words his version has for it.
+    pub async fn order(&self, command: &Command) -> Result<Answer, Failed> {
+        self.write(command).await
+    }
+
+    async fn write(&self, command: &Command) -> Result<Answer, Failed> {
+        if command.rules() > 0 && !self.service.allows(command.rules()) {
+            return Err(Failed::Outdated);
+        }
+        self.ask(Kind::Write, command.encode()).await
+    }
+
+    async fn read(&self, query: &Query) -> Result<Answer, Failed> {
+        self.ask(Kind::Read, query.encode()).await
+    }
+
+    async fn ask(&self, kind: Kind, payload: Bytes) -> Result<Answer, Failed> {
+        let request = Request {
+            target: Target::Group(GroupId::META),
+            kind,
+            payload,
+            timeout: self.timeout,
+        };
+        let outcome = service::ask(&self.service, request).await;
+        match outcome.unwrap_or(Outcome::Unknown) {
+            Outcome::Answered(bytes) => Answer::decode(&bytes).map_err(|_| Failed::NotUnderstood),
+            Outcome::Refused(refusal) => Err(Failed::Unavailable(refusal)),
+            Outcome::Unknown => Err(Failed::Unknown),
+        }
+    }
+}
+
+fn unexpected(answer: Answer) -> Failed {
+    match answer {
+        Answer::Refused(refused) => Failed::Refused(refused),
+        _ => Failed::NotUnderstood,
+    }
+}

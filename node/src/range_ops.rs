@@ -1,0 +1,8 @@
+//! The log entries that change or inspect a whole range: splits, merges and audits.
+//!
+//! This module defines the entries and their encoding. `ranges/` proposes them, and `apply/` applies them.
+
+pub mod audit;
+mod encoding;
+pub mod merge;
+pub mod split;

@@ -1,0 +1,252 @@
+//! What each entry of a merge does to a range and to the rows that its group keeps for itself. Pure: a replica does it to its state
+//! (`apply/merges.rs`), and `flotilla debug recover` to a copy, to know what a log will come to.
+
+use super::{Answer, Merge, Refused};
+use crate::kv::split::{Totals, absorb};
+use crate::kv::{Slice, State};
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::encoding::Described;
+use bytes::{BufMut, Bytes, BytesMut};
+use multiraft::Stamp;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// Among the rows that a group keeps for itself: the right range is frozen; the left one takes rows; what it decided about others.
+pub(crate) const FROZEN: &[u8] = &[0x00, 0x04];
+const TAKING: &[u8] = &[0x00, 0x05];
+pub(crate) const DECIDED: &[u8] = &[0x00, 0x06];
+/// The first row behind all of those.
+pub(crate) const BEHIND: &[u8] = &[0x00, 0x07];
+
+/// Returns `true` while the range is taking the rows of its right neighbour.
+pub(crate) fn is_taking<S: State + ?Sized>(rows: &S) -> bool {
+    rows.get(TAKING).is_some()
+}
+
+/// The range serves no key: its neighbour is to have them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Frozen {
+    /// By the entry with this index.
+    pub(crate) at: u64,
+    pub(crate) into: u64,
+}
+
+impl Frozen {
+    /// Whether the group is frozen, as its state says.
+    pub(crate) fn load(rows: &impl State) -> Option<Frozen> {
+        load(rows, FROZEN)
+    }
+}
+
+/// Rows of a neighbour that come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Taking {
+    right: Described,
+    frozen: u64,
+    attempt: u64,
+    totals: Totals,
+    /// The next part.
+    next: u64,
+}
+
+/// What became of a neighbour that was frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Decided {
+    Absorbed,
+    /// By this freeze or an earlier one, never.
+    Declined(u64),
+}
+
+/// What an entry means for the rows of this neighbour.
+pub(crate) enum Neighbour {
+    /// They come, from the first one on.
+    Comes(Described),
+    /// Those that came are not wanted.
+    Declined(Described),
+    /// They are the range's own.
+    Absorbed(Described),
+}
+
+/// A range while one entry of a merge is applied.
+pub(crate) struct Merging<'a, S> {
+    pub(crate) rows: &'a mut S,
+    pub(crate) range: &'a mut RangeDescriptor,
+}
+
+type Outcome = Result<(Answer, Option<Neighbour>), Refused>;
+
+impl<S: State> Merging<'_, S> {
+    /// Applies the entry with this index and stamp.
+    pub(crate) fn apply(mut self, at: u64, stamp: Stamp, payload: &[u8]) -> Outcome {
+        match Merge::decode(payload)? {
+            Merge::Freeze { generation, into } => self.freeze(at, generation, into),
+            Merge::Thaw { frozen } => self.thaw(frozen),
+            _ if Frozen::load(self.rows).is_some() => Err(Refused::Busy),
+            Merge::Begin {
+                right,
+                frozen,
+                attempt,
+                totals,
+            } => {
+                let taking = Taking {
+                    right,
+                    frozen,
+                    attempt,
+                    totals,
+                    next: 0,
+                };
+                self.begin(stamp, taking)
+            }
+            Merge::Rows {
+                attempt,
+                number,
+                rows,
+            } => self.take(attempt, number, &rows),
+            Merge::Absorb { attempt, parts } => self.absorb(attempt, parts),
+            Merge::Decline { right, frozen } => self.decline(right, frozen),
+        }
+    }
+
+    fn described(&self) -> Described {
+        Described(self.range.clone())
+    }
+
+    fn freeze(&mut self, at: u64, generation: u64, into: u64) -> Outcome {
+        let frozen = match Frozen::load(self.rows) {
+            Some(frozen) if frozen.into == into => frozen,
+            Some(_) => return Err(Refused::Busy),
+            None if self.taking().is_some() => return Err(Refused::Busy),
+            None if generation != self.range.generation => {
+                return Err(Refused::Generation(self.range.generation));
+            }
+            None => {
+                let frozen = Frozen { at, into };
+                save(self.rows, FROZEN, &frozen);
+                frozen
+            }
+        };
+        let answer = Answer::Frozen {
+            frozen: frozen.at,
+            range: self.described(),
+            totals: Totals::of(self.rows),
+        };
+        Ok((answer, None))
+    }
+
+    fn thaw(&mut self, frozen: u64) -> Outcome {
+        if let Some(known) = Frozen::load(self.rows) {
+            if known.at != frozen {
+                return Err(Refused::NotFrozen);
+            }
+            // Its members may have changed meanwhile, and a generation is one descriptor.
+            self.range.generation += 1;
+            self.rows.delete(FROZEN);
+        }
+        Ok((Answer::Done(self.described()), None))
+    }
+
+    fn begin(&mut self, stamp: Stamp, taking: Taking) -> Outcome {
+        let right = &taking.right;
+        match load(self.rows, &decided(right.group.0)) {
+            Some(Decided::Absorbed) => return Ok((Answer::Absorbed(self.described()), None)),
+            Some(Decided::Declined(until)) if taking.frozen <= until => return Err(Refused::Declined),
+            _ => {}
+        }
+        if self.range.end.as_ref() != Some(&right.start) {
+            return Err(Refused::NotNeighbours);
+        }
+        if self
+            .taking()
+            .is_some_and(|other| other.right.group != right.group)
+        {
+            return Err(Refused::Busy);
+        }
+        if !taking.totals.agrees_with(stamp) {
+            return Err(Refused::Clocks);
+        }
+        save(self.rows, TAKING, &taking);
+        Ok((
+            Answer::Done(self.described()),
+            Some(Neighbour::Comes(taking.right)),
+        ))
+    }
+
+    fn take(&mut self, attempt: u64, number: u64, rows: &[(Slice<'_>, Slice<'_>)]) -> Outcome {
+        let mut taking = self.current(attempt, number)?;
+        for (key, value) in rows {
+            let (key, value) = (Bytes::copy_from_slice(key.0), Bytes::copy_from_slice(value.0));
+            self.rows.put(key, value);
+        }
+        taking.next += 1;
+        save(self.rows, TAKING, &taking);
+        Ok((Answer::Done(self.described()), None))
+    }
+
+    fn absorb(&mut self, attempt: u64, parts: u64) -> Outcome {
+        let Taking { right, totals, .. } = self.current(attempt, parts)?;
+        if self.range.end.as_ref() != Some(&right.start) {
+            return Err(Refused::NotNeighbours);
+        }
+        self.rows.delete(TAKING);
+        save(self.rows, &decided(right.group.0), &Decided::Absorbed);
+        absorb(self.rows, &right.start, &totals);
+        self.range.end.clone_from(&right.end);
+        self.range.generation = self.range.generation.max(right.generation) + 1;
+        Ok((Answer::Done(self.described()), Some(Neighbour::Absorbed(right))))
+    }
+
+    fn decline(&mut self, right: u64, frozen: u64) -> Outcome {
+        let key = decided(right);
+        let until = match load(self.rows, &key) {
+            Some(Decided::Absorbed) => return Ok((Answer::Absorbed(self.described()), None)),
+            Some(Decided::Declined(until)) => frozen.max(until),
+            None => frozen,
+        };
+        save(self.rows, &key, &Decided::Declined(until));
+        let is_meant = |taking: &Taking| taking.right.group.0 == right && taking.frozen <= until;
+        let declined = self.taking().filter(is_meant);
+        if declined.is_some() {
+            self.rows.delete(TAKING);
+        }
+        let neighbour = declined.map(|taking| Neighbour::Declined(taking.right));
+        Ok((Answer::Done(self.described()), neighbour))
+    }
+
+    fn taking(&self) -> Option<Taking> {
+        load(self.rows, TAKING)
+    }
+
+    /// The rows that come, if this is the next part of them.
+    fn current(&self, attempt: u64, number: u64) -> Result<Taking, Refused> {
+        let is_next = |taking: &Taking| taking.attempt == attempt && taking.next == number;
+        self.taking().filter(is_next).ok_or(Refused::Superseded)
+    }
+}
+
+/// Returns the neighbour whose rows the range is receiving, and the index of that neighbour's freeze.
+pub(crate) fn incoming(rows: &impl State) -> Option<(u64, u64)> {
+    load::<Taking>(rows, TAKING).map(|taking| (taking.right.group.0, taking.frozen))
+}
+
+/// Returns the id of the absorbed neighbour if this row records a completed merge.
+pub(crate) fn absorbed(key: &[u8], row: &[u8]) -> Option<u64> {
+    let id = key.strip_prefix(DECIDED)?.try_into().ok()?;
+    (postcard::from_bytes(row) == Ok(Decided::Absorbed)).then(|| u64::from_be_bytes(id))
+}
+
+fn load<T: DeserializeOwned>(rows: &impl State, key: &[u8]) -> Option<T> {
+    let row = rows.get(key)?;
+    Some(postcard::from_bytes(&row).expect("rows are checked when they are read"))
+}
+
+fn save<T: Serialize>(rows: &mut impl State, key: &[u8], row: &T) {
+    let bytes = postcard::to_allocvec(row).expect("plain data always has a byte form");
+    rows.put(Bytes::copy_from_slice(key), bytes.into());
+}
+
+fn decided(right: u64) -> Bytes {
+    let mut row = BytesMut::with_capacity(10);
+    row.put_slice(DECIDED);
+    row.put_u64(right);
+    row.freeze()
+}

@@ -1,0 +1,90 @@
+//! The task that places replicas and leaders. It runs on every node, and acts on the one that leads the meta
+//! group.
+//!
+//! Once a second, `gather.rs` collects the cluster's state, and the [`Planner`] of `flotilla-placement` begins
+//! the operations that follow from it. The leaders of the ranges carry them out (`ranges/replicate.rs`).
+
+pub(crate) mod gather;
+
+use crate::balance::picture::Rest;
+use crate::balance::planner::{Begun, MetaGroup, Planner};
+use crate::meta::{Answer, Command, Failed};
+use crate::meta_client::MetaClient;
+use crate::time::{every, wall_clock};
+use crate::view::View;
+use gather::Gatherer;
+use multiraft::GroupId;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::balance::scheduler";
+/// How often to plan.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A new leader of the meta group has measured for so long before it balances ranges that are in use.
+const MEASURING: Duration = Duration::from_secs(10);
+
+/// Plans while this node leads the meta group.
+pub(crate) struct Scheduler {
+    pub(crate) client: MetaClient,
+    pub(crate) gatherer: Arc<Gatherer>,
+    pub(crate) view: View,
+}
+
+impl Scheduler {
+    /// Runs until it is dropped.
+    pub(crate) async fn run(&self) {
+        let mut interval = every(INTERVAL);
+        let (mut begun, mut told) = (Begun::default(), String::new());
+        let mut leads_since = None;
+        let planner = Planner {
+            client: self.client.clone(),
+        };
+        loop {
+            interval.tick().await;
+            // Also while another node leads: what was moved from here counts there.
+            begun.forget_old(Instant::now());
+            self.gatherer.usage.notes.moved(begun.counts());
+            if self.view.leads(GroupId::META).is_none() {
+                begun.forget_cold();
+                leads_since = None;
+                continue;
+            }
+            match self.gatherer.picture().await {
+                Ok(mut picture) => {
+                    if leads_since.get_or_insert_with(Instant::now).elapsed() < MEASURING {
+                        let used = picture.ranges.values_mut().filter(|range| range.requests > 0);
+                        used.for_each(|range| range.rest = Rest::FromBalancing);
+                    }
+                    if picture.hold != told {
+                        told.clone_from(&picture.hold);
+                        match &told[..] {
+                            "" => {
+                                tracing::info!(target: LOG_TARGET, "replicas are moved again where that is needed")
+                            }
+                            why => tracing::info!(target: LOG_TARGET, why, "no replicas are moved"),
+                        }
+                    }
+                    let now = (Instant::now(), wall_clock());
+                    if let Err(why) = planner.go_on(picture, &mut begun, now).await {
+                        tracing::debug!(target: LOG_TARGET, %why, "replicas are moved later");
+                    }
+                }
+                Err(why) => {
+                    tracing::debug!(target: LOG_TARGET, %why, "where replicas belong is decided later")
+                }
+            }
+        }
+    }
+}
+
+impl MetaGroup for MetaClient {
+    fn order(&self, command: &Command) -> impl Future<Output = Result<Answer, Failed>> {
+        MetaClient::order(self, command)
+    }
+
+    fn enforces_conditions(&self) -> bool {
+        MetaClient::enforces_conditions(self)
+    }
+}

@@ -1,0 +1,146 @@
+//! Puts the picture together: the map and what is under way from the meta group, who is there from heartbeats, how much ranges are used
+//! from their leaders.
+
+use crate::balance::compose::{add_usage, compose, mark_unresponsive};
+use crate::balance::picture::{Health, Node, Picture};
+use crate::balance::usage::{Usage, Usual};
+use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::usage::{self, UsageSource};
+use crate::cluster::{fitness, gossip, live_peers};
+use crate::meta::{Failed, KnownRange, NodeRecord};
+use crate::meta_client::MetaClient;
+use multiraft::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use transport_quic::Transport;
+
+/// Where the picture comes from.
+pub(crate) struct Gatherer {
+    pub(crate) node: NodeId,
+    pub(crate) client: MetaClient,
+    pub(crate) heartbeats: watch::Receiver<Heartbeats>,
+    pub(crate) transport: Weak<Transport>,
+    pub(crate) usage: UsageSource,
+    pub(crate) fitness: Arc<fitness::Fitness>,
+    /// When this process began: who was not heard since is silent for no longer.
+    pub(crate) started: Instant,
+    pub(crate) dead_after: Duration,
+    /// How much ranges are used, as it was told over the last minutes: a leader that does not answer once has not lost its load.
+    pub(crate) usual: Mutex<BTreeMap<u64, Usual>>,
+    /// The map as it was read last, and its version.
+    pub(crate) map: Mutex<(u64, Arc<Vec<KnownRange>>)>,
+}
+
+impl Gatherer {
+    /// The picture as it is now.
+    pub(crate) async fn picture(&self) -> Result<Picture, Failed> {
+        let client = &self.client;
+        let (overview, placement, maintenance) =
+            tokio::try_join!(client.overview(0), client.placement(), client.maintenance())?;
+        let map = self.map(overview.summary.map_version).await?;
+        let mut nodes: BTreeMap<u64, Node> = overview
+            .nodes
+            .into_iter()
+            .map(|record| (record.member.node.0, self.node_of(record)))
+            .collect();
+        self.doubt_deaths(&mut nodes).await;
+        let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
+        picture.dead_after = self.dead_after.as_secs();
+        if !maintenance.is_empty() {
+            picture.meta_clock = client.clock().await?;
+        }
+        picture.set_maintenance(maintenance, |id| self.silence(NodeId(id)).as_secs());
+        let told = self.used().await;
+        let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
+        add_usage(&mut picture, &mut usual, told, Instant::now());
+        mark_unresponsive(&mut picture);
+        Ok(picture)
+    }
+
+    /// The map, which is read only when it has changed.
+    async fn map(&self, version: u64) -> Result<Arc<Vec<KnownRange>>, Failed> {
+        let (known, map) = self.map.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if known == version && version > 0 {
+            return Ok(map);
+        }
+        let map = Arc::new(self.client.map().await?);
+        *self.map.lock().unwrap_or_else(PoisonError::into_inner) = (version, map.clone());
+        Ok(map)
+    }
+
+    /// Returns the time since the node's last heartbeat, or since the start of this process if there was none.
+    fn silence(&self, node: NodeId) -> Duration {
+        let last = self.heartbeats.borrow().get(&node).map(|heard| heard.asked);
+        last.unwrap_or(self.started).elapsed()
+    }
+
+    fn node_of(&self, record: NodeRecord) -> Node {
+        let id = record.member.node;
+        let heard = self.heartbeats.borrow().get(&id).copied();
+        // The link says it sooner than a heartbeat after a restart, and also of an older version, which answers none.
+        let is_linked = || {
+            self.transport
+                .upgrade()
+                .is_some_and(|transport| transport.is_up(id))
+        };
+        let is_there = id == self.node || is_linked();
+        let silent = self.silence(id);
+        let health = match silent {
+            _ if is_there => Health::Live,
+            _ if silent < self.dead_after => Health::Silent(silent.as_secs()),
+            _ => Health::Dead,
+        };
+        let unfit = match heard {
+            _ if id == self.node => self.fitness.condition().faults,
+            Some(heard) => heard.condition.faults,
+            None => 0,
+        };
+        Node {
+            state: record.state,
+            health,
+            unfit: crate::meta::fault::described(unfit),
+            labels: record.member.labels,
+        }
+    }
+
+    /// Whoever another node still hears is not dead: then only this node does not reach it.
+    async fn doubt_deaths(&self, nodes: &mut BTreeMap<u64, Node>) {
+        let dead = |node: &Node| node.health == Health::Dead && node.state.serves();
+        let Some(transport) = self.transport.upgrade() else {
+            return;
+        };
+        if !nodes.values().any(dead) {
+            return;
+        }
+        for peer in live_peers(&transport) {
+            let told = gossip::ask(&transport, peer, u64::MAX).await;
+            for (id, node) in nodes.iter_mut().filter(|(_, node)| dead(node)) {
+                if told
+                    .as_ref()
+                    .is_some_and(|told| told.reaches([NodeId(*id)].iter()))
+                {
+                    node.health = Health::Silent(self.dead_after.as_secs());
+                }
+            }
+        }
+    }
+
+    async fn used(&self) -> Vec<(NodeId, Usage)> {
+        let mut used = vec![(self.node, self.usage.here())];
+        if let Some(transport) = self.transport.upgrade() {
+            let asked = live_peers(&transport).into_iter();
+            let mut asked: tokio::task::JoinSet<_> = asked
+                .map(|peer| {
+                    let transport = transport.clone();
+                    async move { Some((peer, usage::ask(&transport, peer).await?)) }
+                })
+                .collect();
+            while let Some(Ok(told)) = asked.join_next().await {
+                used.extend(told);
+            }
+        }
+        used
+    }
+}

@@ -1,0 +1,8 @@
+//! Everything that a node reports about itself: metrics, health checks, the log, its memory use and the
+//! timing of each stage of a write.
+
+pub mod checks;
+pub(crate) mod log;
+pub(crate) mod memory;
+pub mod metrics;
+pub mod stages;

@@ -1,0 +1,280 @@
+//! Writes log lines to standard error without ever blocking whoever logs: a terminal after Ctrl-S, or a log driver that hangs,
+//! would stop the node. Lines go into a buffer, from which a thread of their own writes them; what does not fit is dropped and
+//! counted. Which lines there are is the business of `tracing`.
+
+use crate::options::values;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::mem::take;
+use std::os::fd::AsFd;
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use store_redb::ExitReason;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::reload::Handle;
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::log";
+
+/// Bytes of lines that may wait.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+/// How long the end of the process waits for the last lines to be written.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+
+static LINES: OnceLock<Lines> = OnceLock::new();
+
+/// Which lines are written, and the way to change that.
+static LEVEL: Mutex<Option<(String, Reload)>> = Mutex::new(None);
+type Reload = Box<dyn Fn(EnvFilter) -> bool + Send>;
+
+/// Lines that wait.
+#[derive(Debug, Default)]
+struct Lines {
+    queue: Mutex<Queue>,
+    filled: Condvar,
+    written: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    lines: Vec<u8>,
+    /// Bytes that came, and those of them that are written.
+    came: u64,
+    gone: u64,
+    /// Lines that did not fit, and how many of them the log has not told of.
+    dropped: u64,
+    untold: u64,
+}
+
+/// Takes lines from now on, and writes them to standard error.
+pub(crate) fn start() -> io::Result<()> {
+    if LINES.get().is_some() {
+        return Ok(());
+    }
+    let out = File::from(io::stderr().as_fd().try_clone_to_owned()?);
+    let tell = |lines| {
+        tracing::warn!(
+            target: LOG_TARGET, lines,
+            "nobody took the log's lines for a while: some were dropped"
+        )
+    };
+    let lines = LINES.get_or_init(Lines::default);
+    let thread = std::thread::Builder::new().name("log".to_owned());
+    thread.spawn(move || lines.carry(Patient(out), tell)).map(drop)
+}
+
+/// From now on the level, which is this, can be changed.
+pub(crate) fn keep_level<S: 'static>(level: &str, handle: Handle<EnvFilter, S>) {
+    let reload = Box::new(move |filter| handle.reload(filter).is_ok());
+    *LEVEL.lock().unwrap_or_else(PoisonError::into_inner) = Some((level.to_owned(), reload));
+}
+
+/// As `log.level` is written; empty: whoever embeds the node logs in its own way.
+pub(crate) fn level() -> String {
+    let kept = LEVEL.lock().unwrap_or_else(PoisonError::into_inner);
+    kept.as_ref().map(|(level, _)| level.clone()).unwrap_or_default()
+}
+
+/// A level as `tracing` takes it. That panics on some texts that are not ASCII.
+pub(crate) fn checked_level(text: &str) -> Result<String, String> {
+    let level = values::log_filter(text)?;
+    match level.is_ascii() && EnvFilter::try_new(&level).is_ok() {
+        true => Ok(level),
+        false => Err(format!(
+            "`{text}` names no module: write it like info,transport_quic=debug"
+        )),
+    }
+}
+
+/// What is no level changes nothing.
+pub(crate) fn set_level(wanted: &str) {
+    let Ok(wanted) = &checked_level(wanted) else {
+        return;
+    };
+    let mut kept = LEVEL.lock().unwrap_or_else(PoisonError::into_inner);
+    if let (Some((level, reload)), Ok(filter)) = (&mut *kept, EnvFilter::try_new(wanted))
+        && level != wanted
+    {
+        tracing::info!(target: LOG_TARGET, from = level, to = wanted, "the level of this log is to change");
+        if reload(filter) {
+            tracing::info!(target: LOG_TARGET, level = wanted, "this log has another level");
+            wanted.clone_into(level);
+        }
+    }
+}
+
+/// Lines dropped since the start.
+pub(crate) fn dropped() -> u64 {
+    LINES.get().map_or(0, |lines| lines.queue().dropped)
+}
+
+/// Waits a moment until everything is written. False: nobody reads standard error, and who writes to it may wait for ever.
+pub(crate) fn flush() -> bool {
+    LINES
+        .get()
+        .is_none_or(|lines| lines.flush(LAST_WORDS) && takes_more(io::stderr()))
+}
+
+/// Says something on standard error that is no line of the log, after those that came before it.
+pub(crate) fn say(text: &str) {
+    if flush() {
+        // Nowhere is left to report that standard error is gone.
+        let _ = writeln!(io::stderr(), "{text}");
+    }
+}
+
+/// Ends the process with the reason's exit code, whether anybody hears why or not.
+pub(crate) fn exit(reason: ExitReason, message: String) -> ! {
+    say(&format!("flotilla: {message}"));
+    std::process::exit(reason.code())
+}
+
+fn takes_more(out: impl AsFd) -> bool {
+    let mut asked = [PollFd::new(&out, PollFlags::OUT)];
+    let patience = Timespec {
+        tv_sec: 1,
+        tv_nsec: 0,
+    }; // a pipe is full for a moment after a burst
+    !matches!(poll(&mut asked, Some(&patience)), Ok(0))
+}
+
+/// Where `tracing` writes: each call has one line.
+#[derive(Debug)]
+pub(crate) struct Writer;
+
+impl Write for Writer {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match LINES.get() {
+            Some(lines) => lines.push(line),
+            None => io::stderr().write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Waits where another program that shares the terminal or pipe has made it refuse to.
+struct Patient<W>(W);
+
+impl<W: Write + AsFd> Write for Patient<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        loop {
+            match self.0.write(bytes) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None)?;
+                }
+                written => return written,
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Lines {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Never waits.
+    fn push(&self, line: &[u8]) {
+        let mut queue = self.queue();
+        if queue.lines.len() + line.len() > WAITING_BYTES_MAX {
+            queue.dropped += 1;
+            queue.untold += 1;
+            return;
+        }
+        queue.lines.extend_from_slice(line);
+        queue.came += line.len() as u64;
+        self.filled.notify_one();
+    }
+
+    /// True when everything is written that came before.
+    fn flush(&self, patience: Duration) -> bool {
+        let queue = self.queue();
+        let came = queue.came;
+        let is_due = |queue: &mut Queue| queue.gone < came;
+        let waited = self.written.wait_timeout_while(queue, patience, is_due);
+        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+    }
+
+    /// Writes until the process ends. `tell` logs how many lines were dropped, when there is room for a line again.
+    fn carry(&self, mut out: impl Write, tell: impl Fn(u64)) {
+        loop {
+            let is_idle = |queue: &mut Queue| queue.lines.is_empty();
+            let queue = self.filled.wait_while(self.queue(), is_idle);
+            let mut queue = queue.unwrap_or_else(PoisonError::into_inner);
+            let (lines, untold) = (take(&mut queue.lines), take(&mut queue.untold));
+            drop(queue);
+            if untold > 0 {
+                tell(untold);
+            }
+            // Nowhere is left to report that standard error is gone.
+            let _ = out.write_all(&lines);
+            self.queue().gone += lines.len() as u64;
+            self.written.notify_all();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader};
+    use std::sync::Arc;
+
+    #[test]
+    fn what_tracing_would_not_take_is_no_level() {
+        assert_eq!(
+            checked_level(" warn, multiraft=debug").unwrap(),
+            "warn,multiraft=debug"
+        );
+        for text in [" \u{e9}=debug", "*=debug", "loud", ""] {
+            assert!(checked_level(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn no_line_is_lost_where_the_way_out_refuses_to_wait() {
+        let (reader, out) = io::pipe().unwrap();
+        rustix::fs::fcntl_setfl(&out, rustix::fs::OFlags::NONBLOCK).unwrap();
+        let text = vec![b'x'; 1 << 20];
+        let read = std::thread::spawn(move || io::read_to_string(reader).unwrap().len());
+        Patient(out).write_all(&text).unwrap();
+        assert_eq!(read.join().unwrap(), text.len());
+    }
+
+    #[test]
+    fn whoever_logs_does_not_wait_for_whoever_reads_and_what_was_dropped_is_told() {
+        let (reader, out) = io::pipe().unwrap();
+        let lines = Arc::new(Lines::default());
+        let (carried, telling) = (lines.clone(), lines.clone());
+        std::thread::spawn(move || {
+            carried.carry(out, |lost| telling.push(format!("lost {lost}\n").as_bytes()))
+        });
+        lines.push(b"first\n");
+        assert!(lines.flush(Duration::from_secs(20)), "a pipe has room for a line");
+        let line = [&[b'x'; 99][..], b"\n"].concat();
+        let pushed = 3 * WAITING_BYTES_MAX / line.len();
+        (0..pushed).for_each(|_| lines.push(&line));
+        assert!(!lines.flush(Duration::from_millis(1)), "nobody reads");
+        let dropped = lines.queue().dropped;
+        assert!(dropped > 0);
+        let mut read = BufReader::new(reader).lines().map(|line| line.unwrap());
+        assert_eq!(read.next().unwrap(), "first");
+        let (mut whole, mut told) = (0, 0);
+        while whole + told < pushed as u64 {
+            match read.next().unwrap().strip_prefix("lost ") {
+                Some(lost) => told += lost.parse::<u64>().unwrap(),
+                None => whole += 1,
+            }
+        }
+        assert_eq!((whole, told), (pushed as u64 - dropped, dropped));
+    }
+}

@@ -1,0 +1,201 @@
+//! Metrics of the cluster as this node sees it, and of how the node itself does in it.
+
+use super::{FloatGauge, Gauge, Maker};
+use crate::balance::health::TROUBLES;
+use crate::meta::NodeState;
+use crate::meta::fault::Fault;
+use prometheus::{GaugeVec, IntGaugeVec, Opts};
+
+const OPERATIONS: [&str; 6] = [
+    "add-replica",
+    "split-range",
+    "remove-replica",
+    "move-replica",
+    "transfer-leader",
+    "merge-range",
+];
+const STATES: [NodeState; 3] = [NodeState::Joined, NodeState::Draining, NodeState::Leaving];
+const FAULTS: [(Fault, &str); 5] = [
+    (Fault::FullDisk, "full_disk"),
+    (Fault::SlowDisk, "slow_disk"),
+    (Fault::Clock, "clock"),
+    (Fault::Stopping, "stopping"),
+    (Fault::Backlog, "checkpoints"),
+];
+const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
+
+/// The whole cluster. Every node tells what it sees, so that it is told when no leader is left.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) healthy: Gauge,
+    pub(crate) zones_tolerated: Gauge,
+    pub(crate) zones_needed: Gauge,
+    pub(crate) ranges: Gauge,
+    pub(crate) unhealthy: [Gauge; TROUBLES.len()],
+    pub(crate) nodes_live: Gauge,
+    pub(crate) nodes_unreachable: Gauge,
+    pub(crate) meta_has_leader: Gauge,
+    pub(crate) meta_is_leader: Gauge,
+    pub(crate) map_version: Gauge,
+    pub(crate) operations: [(&'static str, Gauge); OPERATIONS.len()],
+}
+
+/// This node.
+#[derive(Debug)]
+pub(crate) struct Own {
+    pub(crate) needing: Gauge,
+    pub(crate) safe_to_stop: Gauge,
+    pub(crate) state: [(NodeState, Gauge); STATES.len()],
+    pub(crate) unfit: [(Fault, Gauge); FAULTS.len()],
+    pub(crate) led_bytes: Gauge,
+    /// The hottest ranges that it leads: id, and requests per second.
+    pub(crate) hot_ranges: [(Gauge, FloatGauge); RANKS.len()],
+    /// Of the hottest key, tag and client.
+    pub(crate) hottest: [FloatGauge; 3],
+    pub(crate) disk_bytes: Gauge,
+    pub(crate) memtable_limit: Gauge,
+    pub(crate) memory_limit: Gauge,
+    pub(crate) memory_needed: Gauge,
+    options: IntGaugeVec,
+}
+
+impl Own {
+    /// This option is not at its default.
+    pub(crate) fn option(&self, name: &str, value: &str) {
+        self.options.with_label_values(&[name, value]).set(1);
+    }
+}
+
+impl Maker<'_> {
+    pub(super) fn cluster(&self) -> Cluster {
+        let unhealthy = self.gauges(
+            "flotilla_ranges_unhealthy",
+            "Number of ranges by condition, as this node sees them: no_leader, no_majority, short (of replicas), at_risk (one more loss \
+             stops it), lagging (a voter is behind), frozen, wrong_clock or unknown. A range may have several.",
+            &["state"],
+        );
+        let nodes = self.gauges(
+            "flotilla_nodes",
+            "Nodes of the cluster, by whether this one reaches them.",
+            &["state"],
+        );
+        let operations = self.gauges(
+            "flotilla_operations_running",
+            "Operations under way in the cluster, as the meta group told last.",
+            &["kind"],
+        );
+        let zones = self.gauges(
+            "flotilla_zones",
+            "Number of zones, by whether every range would still serve without the zone (tolerated) or not (needed).",
+            &["state"],
+        );
+        Cluster {
+            healthy: self.gauge(
+                "flotilla_cluster_healthy",
+                "1 if `flotilla status` would report no problem when it asks this node.",
+            ),
+            zones_tolerated: zones.with_label_values(&["tolerated"]),
+            zones_needed: zones.with_label_values(&["needed"]),
+            ranges: self.gauge(
+                "flotilla_ranges",
+                "Ranges of the cluster, as far as this node knows.",
+            ),
+            unhealthy: TROUBLES.map(|state| unhealthy.with_label_values(&[state])),
+            nodes_live: nodes.with_label_values(&["live"]),
+            nodes_unreachable: nodes.with_label_values(&["unreachable"]),
+            meta_has_leader: self.gauge(
+                "flotilla_meta_has_leader",
+                "1 while this node knows a leader of the meta group.",
+            ),
+            meta_is_leader: self.gauge(
+                "flotilla_meta_is_leader",
+                "1 while this node leads the meta group.",
+            ),
+            map_version: self.gauge(
+                "flotilla_meta_map_version",
+                "Grows with every change in the map of ranges, as the meta group told last.",
+            ),
+            operations: OPERATIONS.map(|kind| (kind, operations.with_label_values(&[kind]))),
+        }
+    }
+
+    pub(super) fn own(&self) -> Own {
+        let state = self.gauges(
+            "flotilla_node_state",
+            "1 for what is to become of this node.",
+            &["state"],
+        );
+        let unfit = self.gauges(
+            "flotilla_node_unfit",
+            "1 for each reason for which this node lets others lead.",
+            &["reason"],
+        );
+        let hottest = self.float_gauges(
+            "flotilla_hottest_requests_per_second",
+            "Commands of the hottest key, tag and client at this node's gateways, from samples. `flotilla top` names them.",
+            "what",
+        );
+        Own {
+            needing: self.gauge(
+                "flotilla_ranges_needing_node",
+                "Ranges, the meta group among them, that would lose their majority if this node stopped now.",
+            ),
+            safe_to_stop: self.gauge(
+                "flotilla_node_safe_to_stop",
+                "1 if every range serves, and would still serve if this node stopped now.",
+            ),
+            state: STATES.map(|it| (it, state.with_label_values(&[&it.to_string()]))),
+            unfit: FAULTS.map(|(fault, reason)| (fault, unfit.with_label_values(&[reason]))),
+            led_bytes: self.gauge(
+                "flotilla_ranges_led_bytes",
+                "Bytes of keys and values in the ranges that this node leads.",
+            ),
+            hot_ranges: self.hot_ranges(),
+            hottest: ["key", "tag", "client"].map(|what| hottest.with_label_values(&[what])),
+            disk_bytes: self.gauge(
+                "flotilla_storage_disk_bytes",
+                "Used and available bytes of the state file's file system, as `df` counts them; 0: not known.",
+            ),
+            memtable_limit: self.gauge(
+                "flotilla_storage_memtable_limit_bytes",
+                "Bytes in memtables at which a checkpoint begins. Writes are delayed at twice, and rejected at three times as many.",
+            ),
+            memory_limit: self.gauge(
+                "flotilla_memory_limit_bytes",
+                "Memory that the process may have: its control group's, or else the machine's.",
+            ),
+            memory_needed: self.gauge(
+                "flotilla_memory_needed_bytes",
+                "Memory that the node needs by its options under full load, about.",
+            ),
+            options: self.gauges(
+                "flotilla_option_info",
+                "Always 1; the labels name an option that was set, and its value unless that is secret.",
+                &["name", "value"],
+            ),
+        }
+    }
+
+    fn hot_ranges(&self) -> [(Gauge, FloatGauge); RANKS.len()] {
+        let ids = self.gauges(
+            "flotilla_hot_range_id",
+            "The ranges led here that are used most; 0: none.",
+            &["rank"],
+        );
+        let requests = self.float_gauges(
+            "flotilla_hot_range_requests_per_second",
+            "Reads and writes of the ranges led here that are used most.",
+            "rank",
+        );
+        RANKS.map(|rank| {
+            (
+                ids.with_label_values(&[rank]),
+                requests.with_label_values(&[rank]),
+            )
+        })
+    }
+
+    fn float_gauges(&self, name: &str, text: &str, label: &str) -> GaugeVec {
+        self.made(GaugeVec::new(Opts::new(name, text), &[label]))
+    }
+}

@@ -1,0 +1,17 @@
+//! The wall clock, and the timer that periodic tasks use.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::time::{Interval, MissedTickBehavior};
+
+/// Milliseconds since 1970; 0 before.
+pub(crate) fn wall_clock() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).expect("millions of years from now")
+}
+
+/// Returns a timer that ticks at once and then every `period`. It does not catch up on missed ticks.
+pub(crate) fn every(period: Duration) -> Interval {
+    let mut interval = tokio::time::interval(period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    interval
+}
