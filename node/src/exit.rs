@@ -7,7 +7,7 @@
 
 pub(crate) mod directory;
 
-use crate::balance::orders::{self, OrderError};
+use crate::placement::orders::{self, OrderError};
 use std::fmt;
 use std::io::{self, ErrorKind};
 

@@ -13,13 +13,13 @@ use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Queried, ReplicaId, Stamp};
 use std::collections::BTreeMap;
 
-pub use crate::balance::health::fuzzing::{health_facts, health_facts_seeds};
 pub use crate::gateway::resp::fuzzing::{resp, resp_seeds};
 pub use crate::meta::fuzzing::{
     answer as meta_answer, answer_seeds as meta_answer_seeds, apply as meta_apply, command as meta_command,
     command_seeds as meta_command_seeds, query as meta_query, query_seeds as meta_query_seeds,
 };
 pub use crate::options::fuzzing::{config, config_seeds};
+pub use crate::placement::health::fuzzing::{health_facts, health_facts_seeds};
 pub use crate::range_ops::audit::fuzzing::{audit, audit_seeds};
 pub use crate::range_ops::split::fuzzing::{split, split_seeds};
 pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};

@@ -3,15 +3,12 @@
 
 mod admin;
 pub mod apply;
-pub mod balance;
 pub mod cli;
 mod cluster;
 pub mod exit;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod gateway;
-pub mod kv;
-pub mod meta;
 pub mod meta_client;
 pub mod options;
 pub mod pace;
@@ -20,12 +17,16 @@ pub mod ranges;
 mod rejection;
 pub mod requests;
 mod scheduler;
-pub mod service;
 pub mod start;
 pub mod telemetry;
 mod time;
 pub mod tls;
 pub mod view;
+
+pub use flotilla_kv as kv;
+pub use flotilla_meta as meta;
+pub use flotilla_placement as placement;
+pub use flotilla_service as service;
 
 /// What the program was built from (`build.rs`).
 const COMMIT: &str = env!("BUILT_FROM");

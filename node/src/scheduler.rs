@@ -6,10 +6,10 @@
 
 pub(crate) mod gather;
 
-use crate::balance::picture::Rest;
-use crate::balance::planner::{Begun, MetaGroup, Planner};
 use crate::meta::{Answer, Command, Failed};
 use crate::meta_client::MetaClient;
+use crate::placement::picture::Rest;
+use crate::placement::planner::{Begun, MetaGroup, Planner};
 use crate::time::{every, wall_clock};
 use crate::view::View;
 use gather::Gatherer;

@@ -5,7 +5,7 @@
 
 use crate::admin::inquiry::{Told, Used};
 use crate::admin::stats::Stats;
-use crate::balance::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
+use crate::placement::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this many seconds, an older leader has sampled a follower that has started.

@@ -1,9 +1,9 @@
 //! Keeps a recent verdict on the cluster's health for `/readyz`, the metrics and the page, which must answer without delay.
 
 use super::Overview;
-use crate::balance::health::readiness::{Readiness, Stage};
-use crate::balance::health::{Facts, NodeReport, Service, Verdict, judge};
 use crate::meta::NodeState;
+use crate::placement::health::readiness::{Readiness, Stage};
+use crate::placement::health::{Facts, NodeReport, Service, Verdict, judge};
 use crate::telemetry::checks::{Check, Kind};
 use multiraft::GroupId;
 use std::sync::{Arc, Mutex, PoisonError};

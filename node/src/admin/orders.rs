@@ -2,10 +2,10 @@
 //! order against its own picture and submits it with a condition (`balance/orders/submit.rs`).
 
 use super::Overview;
-use crate::balance::Picture;
-use crate::balance::orders::{Baseline, Channel, OrderError, submit};
 use crate::exit::Failure;
 use crate::meta::{Answer, Command, Failed, Refused};
+use crate::placement::Picture;
+use crate::placement::orders::{Baseline, Channel, OrderError, submit};
 use multiraft::Outcome;
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! Metrics whose figures are kept elsewhere, brought up to date before a scrape.
 
 use super::Overview;
-use crate::balance::health::Verdict;
 use crate::gateway::resp::RespCounters;
 use crate::options::NodeOptions;
+use crate::placement::health::Verdict;
 use crate::telemetry::memory;
 use crate::telemetry::metrics::turns::Turns;
 use crate::telemetry::metrics::{Api, Metrics, Raft, raise};

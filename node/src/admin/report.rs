@@ -2,10 +2,10 @@
 //! leads have come.
 
 use super::Overview;
-use crate::balance::health;
-use crate::balance::health::{Impairment, LedRanges, NodeReport, Progress};
 use crate::cluster::{ANSWER_TIMEOUT, gossip, live_peers};
 use crate::meta::fault::described;
+use crate::placement::health;
+use crate::placement::health::{Impairment, LedRanges, NodeReport, Progress};
 use multiraft::{GroupId, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

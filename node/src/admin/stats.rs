@@ -1,8 +1,8 @@
 //! How a node does, in the figures that are asked for in an incident: a row of `flotilla node stats`, and of the page.
 
 use super::Overview;
-use crate::balance::health::{Counts, Verdict};
 use crate::meta::fault::described;
+use crate::placement::health::{Counts, Verdict};
 use crate::telemetry::memory;
 use crate::telemetry::metrics::tally::Tally;
 use multiraft::GroupId;

@@ -5,13 +5,13 @@ use super::Overview;
 use super::inquiry::{Question, Silence};
 use super::stats::Stats;
 use crate::admin::legacy_report::{self, LegacyRange};
-use crate::balance::health::{
-    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
-};
-use crate::balance::usage::{Usage, Used};
 use crate::cluster::{ANSWER_TIMEOUT, gossip, usage};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::{Fleet, NodeRecord, NodeState, Settings};
+use crate::placement::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
+};
+use crate::placement::usage::{Usage, Used};
 use crate::time::wall_clock;
 use multiraft::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -315,7 +315,7 @@ fn keep_leaders(facts: &mut Facts, previous: &Verdict) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::health::scenarios::Cluster;
+    use crate::placement::testing::Cluster;
     use std::cell::RefCell;
 
     #[tokio::test]

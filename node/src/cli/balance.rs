@@ -7,12 +7,12 @@ use super::order::{self, OrderArguments};
 use super::output::{self, Align, Format, json_list, table};
 use super::survey::picture;
 use super::watch::WatchArguments;
-use crate::balance::orders::{Order, Rules, Wish, after, spoken, weigh};
-use crate::balance::words::counted;
-use crate::balance::{Blocked, Health, Node, Picture, plan};
 use crate::exit::Failure;
 use crate::meta::{NodeState, Planned, Settings};
 use crate::options::values;
+use crate::placement::orders::{Order, Rules, Wish, after, spoken, weigh};
+use crate::placement::words::counted;
+use crate::placement::{Blocked, Health, Node, Picture, plan};
 use clap::{Args, Subcommand};
 use multiraft::GroupId;
 use serde_json::{Value, json};
@@ -361,9 +361,9 @@ fn step_json(step: &Planned) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::orders::tests::{cluster, put_down};
     use crate::cli::tests::golden;
     use crate::meta::OperationKind;
+    use crate::placement::testing::{cluster, put_down};
     use multiraft::NodeId;
 
     #[test]

@@ -3,9 +3,9 @@
 use super::connect::{ConnectArguments, with_client};
 use super::output::{self, Align, Format, json_list, table};
 use super::survey;
-use crate::balance::explain::{Next, NodeStory, RangeStory, Reason};
-use crate::balance::{Picture, explain_node, explain_range};
 use crate::exit::{Code, Failure};
+use crate::placement::explain::{Next, NodeStory, RangeStory, Reason};
+use crate::placement::{Picture, explain_node, explain_range};
 use clap::Args;
 use serde::Serialize;
 
@@ -110,7 +110,7 @@ fn next(next: &Next) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::orders::tests::cluster;
+    use crate::placement::testing::cluster;
 
     #[test]
     fn stories_name_every_node_and_what_comes_next() {

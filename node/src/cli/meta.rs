@@ -3,10 +3,10 @@
 use super::connect::{ConnectArguments, connect_to, failure, with_client};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
-use crate::balance::orders::is_majority;
-use crate::balance::words::{counted, named};
 use crate::exit::{Code, Failure};
 use crate::meta::{Answer, KnownRange, NodeRecord, NodeState, Overview, Query};
+use crate::placement::orders::is_majority;
+use crate::placement::words::{counted, named};
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use multiraft::GroupId;

@@ -4,9 +4,9 @@ use super::connect::with_client;
 use super::ops;
 use super::order::{self, OrderArguments, WaitArguments};
 use super::output::{self, Format};
-use crate::balance::orders::{Change, Order};
 use crate::exit::Failure;
 use crate::meta::OperationState;
+use crate::placement::orders::{Change, Order};
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 

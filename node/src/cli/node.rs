@@ -4,12 +4,12 @@ use super::connect::with_client;
 use super::order::{self, OrderArguments, WaitArguments};
 use super::output::{self, Format};
 use super::survey;
-use crate::balance::orders::{Order, Wish, spoken, weigh};
-use crate::balance::words::named;
-use crate::balance::{Health, Picture, plan};
 use crate::exit::{Code, Failure};
 use crate::meta::{NodeState, OperationKind};
 use crate::options::values;
+use crate::placement::orders::{Order, Wish, spoken, weigh};
+use crate::placement::words::named;
+use crate::placement::{Health, Picture, plan};
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use std::collections::BTreeMap;
@@ -285,7 +285,7 @@ fn left_of_leaving(picture: &Picture, id: u64, led: &[u64], held: &[u64]) -> Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::orders::tests::cluster;
+    use crate::placement::testing::cluster;
 
     #[test]
     fn who_waits_hears_what_is_left_until_nothing_is() {

@@ -3,9 +3,9 @@
 use super::connect::{ConnectArguments, with_client};
 use super::output::{self, Format, json_list};
 use super::survey;
-use crate::balance::health::Verdict;
 use crate::exit::{Code, Failure};
 use crate::options::values;
+use crate::placement::health::Verdict;
 use clap::Args;
 use flotilla_client::Client;
 use serde_json::json;

@@ -8,9 +8,9 @@ use super::watch::WatchArguments;
 use super::{inquire, meta, survey};
 use crate::admin::inquiry::Question;
 use crate::admin::warnings::warnings;
-use crate::balance::health::Verdict;
-use crate::balance::redundancy::outlook;
 use crate::exit::{Code, Failure};
+use crate::placement::health::Verdict;
+use crate::placement::redundancy::outlook;
 use clap::Args;
 use flotilla_client::{Client, ClockRow, ClockVerdict, Status};
 use serde_json::json;
@@ -158,9 +158,9 @@ fn render(status: &ClusterStatus, output: Format) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::health::scenarios::Cluster;
     use crate::cli::tests::golden;
     use crate::meta::NodeState;
+    use crate::placement::testing::Cluster;
     use ClockVerdict::{Right, Unclear, Wrong};
 
     fn sample_status() -> Status {

@@ -8,10 +8,10 @@ use super::meta::not_understood;
 use crate::admin::inquiry::{Question, Silence, Told, Used};
 use crate::admin::legacy_report::{self, LegacyRange};
 use crate::admin::stats::Stats;
-use crate::balance::health::{Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
-use crate::balance::{Health, Picture, Range};
 use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Query, Settings};
+use crate::placement::health::{Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
+use crate::placement::{Health, Picture, Range};
 use flotilla_client::{Client, Error, NodeRow, RangeRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -239,8 +239,8 @@ pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::health::Counts;
-    use crate::balance::orders::tests::cluster;
+    use crate::placement::health::Counts;
+    use crate::placement::testing::cluster;
 
     fn may_stop(stats: Option<[Stats; 3]>) -> (bool, Vec<u64>) {
         let picture = cluster(3, 3);

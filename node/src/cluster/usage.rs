@@ -3,7 +3,7 @@
 
 use super::ANSWER_TIMEOUT;
 use crate::apply::{Audits, Loads};
-use crate::balance::usage::{Usage, Used};
+use crate::placement::usage::{Usage, Used};
 use crate::view::View;
 use bytes::Bytes;
 use multiraft::{GroupId, Membership, NodeId};

@@ -218,17 +218,26 @@ impl ClientSink for Native<transport_quic::Reply> {
             CertifiedName::Node(node) => Some(node),
             CertifiedName::Client(_) => None,
         };
-        Native::call(self, caller, Some(client.clone()), &payload, reply);
+        Native::call(
+            self,
+            caller,
+            Some(Arc::new(NativeClient(client.clone()))),
+            &payload,
+            reply,
+        );
     }
 }
 
-impl Caller for transport_quic::Client {
+/// Names a native client in the slow log and in the table of hot keys.
+struct NativeClient(Arc<transport_quic::Client>);
+
+impl Caller for NativeClient {
     fn address(&self) -> SocketAddr {
-        self.address
+        self.0.address
     }
 
     fn name(&self) -> String {
-        self.name.to_string()
+        self.0.name.to_string()
     }
 }
 

@@ -6,12 +6,12 @@
 //! Missing replicas are added without a scheduler, so that a cluster grows whatever its versions are. Without a quorum of the meta group
 //! nothing begins.
 
-use crate::balance::steps::{Nodes, Places, Step, carry_out, complete, fence};
 use crate::meta::limits::MERGED_BYTES_MAX;
 use crate::meta::{
     Ending, Failed, Fleet, NodeState, Operation, OperationKind, OperationState, Placement, Planned, Refused,
 };
 use crate::meta_client::{Due, MetaClient};
+use crate::placement::steps::{Nodes, Places, Step, carry_out, complete, fence};
 use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::{Merger, Stopped};
 use crate::view::View;

@@ -82,3 +82,5 @@ pub(super) const SHARD_BITS: u32 = 4;
 
 /// Bits above them that name the slot.
 pub(super) const INDEX_BITS: u32 = 28;
+
+const _: () = assert!(crate::kv::limits::GET_AT_ONCE_BYTES_MAX < transport_quic::limits::CALL_BYTES_MAX);

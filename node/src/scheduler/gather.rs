@@ -1,14 +1,14 @@
 //! Puts the picture together: the map and what is under way from the meta group, who is there from heartbeats, how much ranges are used
 //! from their leaders.
 
-use crate::balance::compose::{add_usage, compose, mark_unresponsive};
-use crate::balance::picture::{Health, Node, Picture};
-use crate::balance::usage::{Usage, Usual};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::{self, UsageSource};
 use crate::cluster::{fitness, gossip, live_peers};
 use crate::meta::{Failed, KnownRange, NodeRecord};
 use crate::meta_client::MetaClient;
+use crate::placement::compose::{add_usage, compose, mark_unresponsive};
+use crate::placement::picture::{Health, Node, Picture};
+use crate::placement::usage::{Usage, Usual};
 use multiraft::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

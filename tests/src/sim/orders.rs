@@ -4,9 +4,9 @@
 use super::bugs::Bug;
 use super::world::World;
 use bytes::Bytes;
-use flotilla::balance::orders::{Change, Order, Rules, Wish};
 use flotilla::meta::limits::PAGE_ROWS_MAX;
 use flotilla::meta::{Answer, Command, KnownRange, NodeState, Placement, Query};
+use flotilla::placement::orders::{Change, Order, Rules, Wish};
 use multiraft::{Entry, GroupId, NodeId, Payload, Queried, Stamp, StateMachine};
 use std::collections::BTreeSet;
 use std::time::Duration;

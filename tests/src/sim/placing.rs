@@ -11,10 +11,10 @@ use super::rng::Rng;
 use super::rules::Cluster;
 use super::trouble::{Phase, at};
 use super::world::World;
-use flotilla::balance::orders::{Change, Order, Wish};
 use flotilla::meta::{
     Answer, Command, Ending, NodeRecord, NodeState, Operation, OperationKind, OperationState, Query,
 };
+use flotilla::placement::orders::{Change, Order, Wish};
 use multiraft::{GroupId, MemberChange, Membership, NodeId, Outcome, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;

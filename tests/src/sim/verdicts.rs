@@ -4,7 +4,7 @@
 use super::bugs::Bug;
 use super::trouble::at;
 use super::world::World;
-use flotilla::balance::health::{
+use flotilla::placement::health::{
     Facts, LedRanges, NodeFacts, NodeReport, Progress, RangeHomes, Response, judge,
 };
 use multiraft::{GroupId, NodeId, ReplicaId, RoleKind, Status};

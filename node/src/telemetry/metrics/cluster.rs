@@ -1,9 +1,9 @@
 //! Metrics of the cluster as this node sees it, and of how the node itself does in it.
 
 use super::{FloatGauge, Gauge, Maker};
-use crate::balance::health::TROUBLES;
 use crate::meta::NodeState;
 use crate::meta::fault::Fault;
+use crate::placement::health::TROUBLES;
 use prometheus::{GaugeVec, IntGaugeVec, Opts};
 
 const OPERATIONS: [&str; 6] = [

@@ -1,0 +1,307 @@
+//! Sets the clock of a range that is wrong, forward or back, without changing how long any key has left to live.
+//!
+//! A [`Repair`] entry moves the clock and every deadline by the same amount. So a key that has expired stays expired. The
+//! deadlines move in bounded steps: the first one in the `Repair` entry, and one more with each empty `Batch`. In between
+//! the range serves no request (`apply/clock_repairs.rs`), because its keys are in two different times.
+//!
+//! Kept answers (`once.rs`) do not move. Their dates come from the clocks of nodes, not from the range's clock.
+//!
+//! **Late stamps.** Entries with the wrong time can follow the repair in the log: the leader stamps entries before it has
+//! applied the repair, and so may a later leader. Such a stamp would undo the repair. Therefore a stamp carries, in its top
+//! 16 bits, the number of repairs that its leader had applied, and a stamp with another number has no effect.
+
+use crate::apply::Applier;
+use crate::limits::DEADLINE_MAX;
+use crate::record::Record;
+use crate::span::Span;
+use crate::split::rows_of;
+use crate::state::{State, deadline_row, user_key, user_row};
+use crate::{Answer, Failure};
+use bytes::Bytes;
+use multiraft::Stamp;
+use serde::{Deserialize, Serialize};
+use std::ops::{Bound, ControlFlow};
+
+/// The first byte of a `Repair` entry. Commands, splits, audits and merges begin with other bytes.
+const FORMAT: u8 = 0xa8;
+/// The row that holds [`Repairs`], among the rows that a group keeps for itself. A range that was never repaired has none.
+const ROW: &[u8] = &[0x00, 0x10];
+/// The number of low bits of a stamp that hold the time. They last until the year 10889.
+const TIME_BITS: u32 = 48;
+/// A repair is refused if the clock would end up further than this from the time that was asked for.
+const TOLERANCE_MS: u64 = 2000;
+/// The number of keys that one step examines, at most.
+const STEP_KEYS_MAX: usize = 2048;
+/// A step ends once it has rewritten this many bytes.
+const STEP_BYTES_MAX: usize = 1 << 20;
+
+/// The log entry that repairs a range's clock. It may be proposed only when all nodes have `FENCING_RULES`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repair {
+    /// The milliseconds to add to the clock and to all deadlines.
+    pub shift_ms: i64,
+    /// The right time when the repair was proposed. It rejects an entry that is late or repeated.
+    pub time: u64,
+}
+
+impl Repair {
+    /// Returns the bytes for the log.
+    pub fn encode(&self) -> Bytes {
+        postcard::to_extend(self, vec![FORMAT])
+            .expect("plain data always has a byte form")
+            .into()
+    }
+
+    /// Returns the repair that a log entry holds, or `None` if the entry is something else.
+    pub fn decode(payload: &[u8]) -> Option<Repair> {
+        match postcard::take_from_bytes(payload.strip_prefix(&[FORMAT])?) {
+            Ok((repair, [])) => Some(repair),
+            _ => None,
+        }
+    }
+
+    /// Returns the answer to an entry that a repair has accepted or rejected.
+    pub fn answer(is_accepted: bool) -> Bytes {
+        match is_accepted {
+            true => Answer::Done.encode(),
+            false => Answer::Failed(Failure::WrongRange).encode(),
+        }
+    }
+}
+
+/// Returns the time in a stamp from a log, without the number of repairs.
+pub fn time_of(stamp: Stamp) -> Stamp {
+    Stamp(stamp.0 & ((1 << TIME_BITS) - 1))
+}
+
+/// The replicated record of the repairs of one range's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repairs {
+    count: u16,
+    unfinished: Option<Unfinished>,
+}
+
+/// A repair that has not moved all deadlines yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Unfinished {
+    shift_ms: i64,
+    /// The range's clock once all deadlines have moved.
+    clock: u64,
+    /// The first key whose deadline has not moved.
+    next_key: Vec<u8>,
+}
+
+impl Repairs {
+    /// Reads the record from a range's rows.
+    pub fn load<S: State + ?Sized>(state: &S) -> Repairs {
+        state.get(ROW).map_or_else(Repairs::default, |row| {
+            postcard::from_bytes(&row).expect("rows are checked when they are read")
+        })
+    }
+
+    /// Returns `true` if the range's clock was ever repaired.
+    pub fn has_any(&self) -> bool {
+        self.count > 0
+    }
+
+    /// Returns `true` while some deadlines have not moved yet.
+    pub fn is_unfinished(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// Returns the stamp that a leader writes into the log for `time`.
+    pub fn stamp(&self, time: Stamp) -> Stamp {
+        Stamp(time.0 | u64::from(self.count) << TIME_BITS)
+    }
+
+    /// Returns the time that a stamp stands for, or 0 if the stamp must not move the clock.
+    pub fn time(&self, stamp: Stamp) -> Stamp {
+        match stamp.0 >> TIME_BITS {
+            _ if !self.has_any() => stamp,
+            count if count == u64::from(self.count) && !self.is_unfinished() => time_of(stamp),
+            _ => Stamp(0),
+        }
+    }
+
+    /// Applies a `Repair` entry. Returns the range's new time, or `None` if the entry was rejected and changed nothing.
+    pub fn begin<S: State + ?Sized>(
+        &mut self,
+        (state, span): (&mut S, Span<'_>),
+        stamp: Stamp,
+        repair: Repair,
+    ) -> Option<Stamp> {
+        let time = Some(self.time(stamp).0).filter(|time| *time > 0)?;
+        let count = self.count.checked_add(1)?;
+        let mut applier = Applier::begin_within(state, span);
+        let old = applier.counters.clock.max(time);
+        let clock = old.checked_add_signed(repair.shift_ms)?;
+        if clock.abs_diff(repair.time) > TOLERANCE_MS || clock >> TIME_BITS > 0 {
+            return None;
+        }
+        // Until all deadlines have moved, the earlier of the two clocks is safe for the keys of both times.
+        applier.counters.clock = old.min(clock);
+        applier.finish();
+        self.count = count;
+        self.unfinished = Some(Unfinished {
+            shift_ms: repair.shift_ms,
+            clock,
+            next_key: span.start.to_vec(),
+        });
+        self.step(state, span);
+        Some(Stamp(clock))
+    }
+
+    /// Reads the rows that the next step of a repair will examine, so that they are loaded from the disk.
+    pub fn prefetch<S: State + ?Sized>(&self, state: &S, span: Span<'_>) {
+        let from = self
+            .unfinished
+            .as_ref()
+            .map_or(span.start, |unfinished| &unfinished.next_key);
+        crate::prefetch::heads(state, Span { start: from, ..span }, STEP_KEYS_MAX + 1, |_, _| {});
+    }
+
+    /// Moves the deadlines of the next keys, and finishes the repair after the last key.
+    pub fn step<S: State + ?Sized>(&mut self, state: &mut S, span: Span<'_>) {
+        let Some(unfinished) = self.unfinished.take() else {
+            return;
+        };
+        let mut applier = Applier::begin_within(state, span);
+        match applier.move_deadlines(&unfinished.next_key, unfinished.shift_ms) {
+            Some(next_key) => {
+                self.unfinished = Some(Unfinished {
+                    next_key,
+                    ..unfinished
+                })
+            }
+            None => applier.counters.clock = unfinished.clock,
+        }
+        applier.finish();
+        let row = postcard::to_allocvec(self).expect("plain data always has a byte form");
+        state.put(Bytes::from_static(ROW), row.into());
+    }
+}
+
+impl<S: State + ?Sized> Applier<'_, S> {
+    /// Moves the deadlines of some keys, beginning at `from`. Returns the next key, or `None` if none is left.
+    fn move_deadlines(&mut self, from: &[u8], shift_ms: i64) -> Option<Vec<u8>> {
+        if self.counters.next_expiry == u64::MAX && self.counters.uncounted.is_none() {
+            return None;
+        }
+        let (start, [(_, end), _]) = (user_row(from), rows_of(self.span));
+        let (mut rows, mut next_key) = (Vec::new(), None);
+        let (mut examined, mut bytes) = (0, 0);
+        let (start, end) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        self.state.scan_heads(start, end, &mut |row, head, length| {
+            if examined == STEP_KEYS_MAX || bytes >= STEP_BYTES_MAX {
+                next_key = user_key(row).map(<[u8]>::to_vec);
+                return ControlFlow::Break(());
+            }
+            examined += 1;
+            let record = Record::decode(head.clone()).expect("rows are checked when they are read");
+            if let Some(deadline) = record.deadline {
+                bytes += row.len() + length;
+                rows.push((Bytes::copy_from_slice(row), deadline));
+            }
+            ControlFlow::Continue(())
+        });
+        for (row, old) in rows {
+            let new = old.saturating_add_signed(shift_ms).min(DEADLINE_MAX);
+            let record = self.state.get(&row).and_then(Record::decode);
+            let record = record.expect("the row was read a moment ago");
+            let key = user_key(&row).expect("only user rows lie between the bounds");
+            self.state.delete(&deadline_row(old, key));
+            self.state.put(deadline_row(new, key), Bytes::new());
+            self.counters.next_expiry = self.counters.next_expiry.min(new);
+            // The version stays, so a compare-and-set or a WATCH does not notice the repair.
+            self.state
+                .put(row, Record::encode(record.version, Some(new), &[&record.value]));
+        }
+        next_key
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, Condition, Lifetime, Slice, clock};
+    use std::collections::BTreeMap;
+
+    const RIGHT: u64 = 1_700_000_000_000;
+    const YEAR: i64 = 365 * 86_400_000;
+    const KEYS: u64 = 2 * STEP_KEYS_MAX as u64 + 7;
+
+    type Rows = BTreeMap<Bytes, Bytes>;
+
+    /// Returns rows in which key `n` has `n + 1` milliseconds to live at `time`.
+    fn rows_at(time: u64) -> Rows {
+        let mut rows = Rows::new();
+        let mut applier = Applier::begin(&mut rows);
+        for number in 0..KEYS {
+            let name = format!("{number:05}");
+            let set = Command::Set {
+                key: Slice(name.as_bytes()),
+                value: Slice(b"value"),
+                condition: Condition::Always,
+                lifetime: Lifetime::After(number.cast_signed() + 1),
+                get: false,
+            };
+            applier.command(Stamp(time), &set.encode());
+        }
+        applier.finish();
+        rows
+    }
+
+    fn purge(rows: &mut Rows, time: Stamp) {
+        let mut applier = Applier::begin(rows);
+        (0..KEYS).for_each(|_| applier.stamp(time));
+        applier.finish();
+    }
+
+    #[test]
+    fn a_repaired_range_equals_one_whose_clock_was_always_right() {
+        for error in [YEAR, 240_000, -3_600_000] {
+            let wrong = RIGHT.saturating_add_signed(error);
+            let (mut rows, mut repairs) = (rows_at(wrong), Repairs::default());
+            let (shift_ms, time) = (-error, RIGHT + 500);
+            let repair = Repair::decode(&Repair { shift_ms, time }.encode()).unwrap();
+            // 500 keys have expired and are not purged yet.
+            let begun = repairs.begin((&mut rows, Span::ALL), Stamp(wrong + 500), repair);
+            assert_eq!(begun, Some(Stamp(time)));
+            let mut steps = 1;
+            while repairs.is_unfinished() {
+                purge(&mut rows, repairs.time(repairs.stamp(Stamp(time + 60_000))));
+                repairs = Repairs::load(&rows);
+                repairs.step(&mut rows, Span::ALL);
+                steps += 1;
+            }
+            assert_eq!((steps, clock(&rows)), (3, Stamp(time)));
+            let mut expected = rows_at(RIGHT);
+            purge(&mut expected, Stamp(time));
+            purge(&mut rows, Stamp(time));
+            rows.remove(ROW);
+            assert!(rows == expected, "the clock was {error} ms ahead");
+        }
+    }
+
+    #[test]
+    fn stamps_and_repairs_from_before_a_repair_have_no_effect() {
+        let wrong = Stamp(RIGHT.saturating_add_signed(YEAR));
+        let (mut rows, mut repairs) = (Rows::new(), Repairs::default());
+        let (shift_ms, time) = (-YEAR, RIGHT);
+        let repair = Repair { shift_ms, time };
+        let late = Stamp(wrong.0 + TOLERANCE_MS + 1);
+        assert_eq!(repairs.begin((&mut rows, Span::ALL), late, repair), None);
+        assert!(rows.is_empty());
+        assert!(repairs.begin((&mut rows, Span::ALL), wrong, repair).is_some());
+        let right = repairs.stamp(Stamp(RIGHT + 1));
+        assert!(right > wrong, "stamps in a log still grow");
+        assert_eq!(
+            [repairs.time(wrong), repairs.time(right)],
+            [Stamp(0), Stamp(RIGHT + 1)]
+        );
+        for stamp in [wrong, right] {
+            assert_eq!(repairs.begin((&mut rows, Span::ALL), stamp, repair), None);
+        }
+        assert_eq!(clock(&rows), Stamp(RIGHT));
+    }
+}

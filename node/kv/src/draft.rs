@@ -1,0 +1,237 @@
+//! Changes to a group's rows that may still be dropped. Reads through a draft see them; the rows below do not change until they
+//! are kept. EXEC runs over one: its steps see their own changes, and no row changes before all answers are there and are known
+//! to fit.
+
+use crate::state::{State, Visit, VisitHeads, is_empty};
+use bytes::Bytes;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+/// See the module. Dropped, it has changed nothing.
+pub(crate) struct Draft<'a> {
+    below: &'a mut dyn State,
+    /// None: removed.
+    changed: BTreeMap<Bytes, Option<Bytes>>,
+    /// Bytes of the rows that were read and written.
+    touched: Cell<usize>,
+}
+
+impl<'a> Draft<'a> {
+    /// Nothing is changed yet.
+    pub(crate) fn over(below: &'a mut dyn State) -> Draft<'a> {
+        Draft {
+            below,
+            changed: BTreeMap::new(),
+            touched: Cell::new(0),
+        }
+    }
+
+    /// Bytes of the rows that were read and written through it.
+    pub(crate) fn touched(&self) -> usize {
+        self.touched.get()
+    }
+
+    fn touch(&self, row: usize) {
+        self.touched.set(self.touched.get() + row);
+    }
+
+    /// Makes all changes.
+    pub(crate) fn keep(self) {
+        for (row, value) in self.changed {
+            match value {
+                Some(value) => self.below.put(row, value),
+                None => self.below.delete(&row),
+            }
+        }
+    }
+}
+
+impl State for Draft<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        let row = match self.changed.get(key) {
+            Some(value) => value.clone(),
+            None => self.below.get(key),
+        };
+        self.touch(row.as_ref().map_or(0, Bytes::len));
+        row
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        self.touch(value.len());
+        self.changed.insert(key, Some(value));
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        let old = self.get(key);
+        self.put(Bytes::copy_from_slice(key), value);
+        old
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.changed.insert(Bytes::copy_from_slice(key), None);
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        if is_empty(start, end) {
+            return;
+        }
+        let mut changed = self.changed.range::<[u8], _>((start, end)).peekable();
+        let mut show = |key: &[u8], value: &Option<Bytes>| match value {
+            Some(value) => {
+                self.touch(value.len());
+                visit(key, value)
+            }
+            None => ControlFlow::Continue(()),
+        };
+        let mut flow = ControlFlow::Continue(());
+        self.below.scan(start, end, &mut |key, value| {
+            while let Some((earlier, new)) = changed.next_if(|(row, _)| row[..] < *key) {
+                flow = show(earlier, new);
+                if flow.is_break() {
+                    return flow;
+                }
+            }
+            flow = match changed.next_if(|(row, _)| row[..] == *key) {
+                Some((_, new)) => show(key, new),
+                None => show(key, &Some(value.clone())),
+            };
+            flow
+        });
+        if flow.is_continue() {
+            let _ = changed.try_for_each(|(row, new)| show(row, new));
+        }
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        match self.changed.get(key) {
+            Some(value) => value.as_ref().map(|row| (row.clone(), row.len())),
+            None => self.below.head(key),
+        }
+    }
+
+    fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        self.head(key).inspect(|(_, length)| self.touch(*length))
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        let old = self.charged_head(key);
+        self.put(Bytes::copy_from_slice(key), value);
+        old
+    }
+}
+
+/// So that a draft can lie over any state, whatever its type.
+impl<S: State + ?Sized> State for &mut S {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        (**self).get(key)
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        (**self).put(key, value);
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        (**self).replace(key, value)
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        (**self).delete(key);
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        (**self).scan(start, end, visit);
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        (**self).head(key)
+    }
+
+    fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        (**self).charged_head(key)
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        (**self).replace_head(key, value)
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
+        (**self).scan_heads(start, end, visit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    type Rows = BTreeMap<Bytes, Bytes>;
+
+    fn row(number: u8) -> Bytes {
+        vec![number].into()
+    }
+
+    /// Rows between the bounds, as far as `most` of them.
+    fn seen(state: &dyn State, start: u8, end: u8, most: usize) -> Vec<(Bytes, Bytes)> {
+        let (start, end, mut seen) = ([start], [end], Vec::new());
+        state.scan(
+            Bound::Included(&start),
+            Bound::Excluded(&end),
+            &mut |key, value| {
+                seen.push((Bytes::copy_from_slice(key), value.clone()));
+                if seen.len() < most {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            },
+        );
+        seen
+    }
+
+    #[test]
+    fn a_charged_head_counts_as_much_as_the_whole_row() {
+        let mut rows = Rows::from([(row(1), vec![0; 5000].into())]);
+        let mut draft = Draft::over(&mut rows);
+        draft.head(&row(1));
+        assert_eq!(draft.touched(), 0);
+        draft.charged_head(&row(1));
+        assert_eq!(draft.touched(), 5000);
+        draft.replace_head(&row(1), row(2));
+        assert_eq!(draft.touched(), 10_001);
+    }
+
+    proptest! {
+        #[test]
+        fn a_draft_reads_as_if_its_changes_were_made_and_makes_them_when_it_is_kept(
+            below in prop::collection::btree_map(0..20u8, 0..9u8, 0..12),
+            changes in prop::collection::vec((0..20u8, prop::option::of(10..19u8), any::<bool>()), 0..20),
+            (start, end, most) in (0..21u8, 0..21u8, 1..20usize),
+        ) {
+            let before: Rows = below.into_iter().map(|(key, value)| (row(key), row(value))).collect();
+            let (mut rows, mut wanted) = (before.clone(), before.clone());
+            let mut draft = Draft::over(&mut rows);
+            for (key, value, replaces) in changes {
+                let key = row(key);
+                match value {
+                    Some(value) if replaces => {
+                        prop_assert_eq!(draft.replace(&key, row(value)), wanted.replace(&key, row(value)));
+                    }
+                    Some(value) => {
+                        draft.put(key.clone(), row(value));
+                        wanted.put(key.clone(), row(value));
+                    }
+                    None => {
+                        draft.delete(&key);
+                        wanted.delete(&key);
+                    }
+                }
+                prop_assert_eq!(draft.get(&key), State::get(&wanted, &key));
+            }
+            prop_assert_eq!(seen(&draft, start, end, most), seen(&wanted, start, end, most));
+            prop_assert_eq!(&*draft.below.get(&row(0)).unwrap_or_default(), &*before.get(&row(0)).cloned().unwrap_or_default());
+            draft.keep();
+            prop_assert_eq!(rows, wanted);
+        }
+    }
+}

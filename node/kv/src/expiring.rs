@@ -1,0 +1,131 @@
+//! How many keys have a deadline, and how long these still live: for INFO. As a `Look`, this has a format byte of its own: older
+//! nodes answer `Undecodable`, and it can be no step of a transaction.
+
+use crate::answer;
+use crate::command::{Slice, Undecodable};
+use crate::limits::SCAN_EXAMINED_MAX;
+use crate::query::Reader;
+use crate::state::{State, deadline_rows, read_deadline_row};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::ops::{Bound, ControlFlow};
+
+const FORMAT: u8 = 3;
+
+/// Answers `Values`: of the group's next `limits::SCAN_EXAMINED_MAX` keys with a deadline, in that order, how many there are, and how
+/// many milliseconds they have left together (eight bytes each, little-endian), and where to go on, if that was not all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiring<'a> {
+    /// A key of the group.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// Where the answer before said to go on; empty: at the beginning.
+    pub from: Slice<'a>,
+}
+
+impl<'a> Expiring<'a> {
+    /// The bytes to send.
+    pub fn encode(&self) -> Bytes {
+        postcard::to_extend(self, vec![FORMAT])
+            .expect("these types always encode")
+            .into()
+    }
+
+    /// Reads what was sent.
+    pub fn decode(payload: &'a [u8]) -> Result<Expiring<'a>, Undecodable> {
+        let body = payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)?;
+        match postcard::take_from_bytes(body) {
+            Ok((expiring, [])) => Ok(expiring),
+            _ => Err(Undecodable),
+        }
+    }
+}
+
+impl<S: State + ?Sized> Reader<'_, S> {
+    pub(crate) fn expiring(&self, expiring: &Expiring<'_>) -> Bytes {
+        let (Bound::Included(first) | Bound::Excluded(first), end) = deadline_rows() else {
+            unreachable!("the rows have a beginning")
+        };
+        let start = [first, expiring.from.0].concat();
+        let (mut looked_at, mut keys, mut left, mut next) = (0, 0, 0_u64, None);
+        let mut visit = |row: &[u8], _: &Bytes| {
+            if looked_at == SCAN_EXAMINED_MAX {
+                next = Some(Bytes::copy_from_slice(&row[first.len()..]));
+                return ControlFlow::Break(());
+            }
+            looked_at += 1;
+            // Some are left of keys that a split gave to another group.
+            let here = read_deadline_row(row).filter(|(_, key)| self.span.contains(key));
+            if let Some((deadline, _)) = here.filter(|(deadline, _)| *deadline > self.stamp) {
+                keys += 1;
+                left = left.saturating_add(deadline - self.stamp);
+            }
+            ControlFlow::Continue(())
+        };
+        self.state.scan(Bound::Included(&start), end, &mut visit);
+        let number = |number: u64| Some(Bytes::copy_from_slice(&number.to_le_bytes()));
+        answer::values(&[number(keys), number(left), next])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Answer, Applier, Command, Lifetime, Span, evaluate_within};
+    use multiraft::{Queried, Stamp};
+    use std::collections::BTreeMap;
+
+    fn ask(rows: &BTreeMap<Bytes, Bytes>, from: &[u8], span: Span<'_>) -> (u64, u64, Option<Bytes>) {
+        let (key, from) = (Slice(span.start), Slice(from));
+        let Queried::Answer(answer) =
+            evaluate_within(rows, &Expiring { key, from }.encode(), Stamp(1000), span)
+        else {
+            panic!("no clock need advance")
+        };
+        let Some(Answer::Values(values)) = Answer::decode(answer) else {
+            panic!("values")
+        };
+        let number = |at: usize| u64::from_le_bytes(values[at].as_deref().unwrap().try_into().unwrap());
+        (number(0), number(1), values[2].clone())
+    }
+
+    #[test]
+    fn keys_with_a_deadline_are_counted_in_steps() {
+        let mut rows = BTreeMap::new();
+        let mut applier = Applier::begin(&mut rows);
+        for number in 0..SCAN_EXAMINED_MAX + 10 {
+            let name = format!("{number:05}");
+            let key = Slice(name.as_bytes());
+            let lifetime = Lifetime::After(500);
+            applier.command(Stamp(1000), &Command::Put { key, value: key }.encode());
+            let condition = crate::ExpireCondition::default();
+            let expire = Command::Expire {
+                key,
+                lifetime,
+                condition,
+            };
+            applier.command(Stamp(1000), &expire.encode());
+        }
+        let plain = Slice(b"plain");
+        applier.command(
+            Stamp(1000),
+            &Command::Put {
+                key: plain,
+                value: plain,
+            }
+            .encode(),
+        );
+        applier.finish();
+        let (keys, left, next) = ask(&rows, b"", Span::ALL);
+        assert_eq!(
+            (keys, left),
+            (SCAN_EXAMINED_MAX.into(), u64::from(SCAN_EXAMINED_MAX) * 500)
+        );
+        assert_eq!(ask(&rows, &next.unwrap(), Span::ALL), (10, 5000, None));
+        let span = Span {
+            start: b"",
+            end: Some(b"00007"),
+        };
+        assert_eq!(ask(&rows, b"", span).0, 7, "the rest belongs to another group");
+    }
+}

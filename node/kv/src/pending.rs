@@ -1,0 +1,166 @@
+//! Decides whether a read may be answered before committed entries that are not applied yet.
+//!
+//! A read may overtake entries if its answer after them would be the same. That is certain under three conditions:
+//!
+//! 1. The read depends only on the rows of keys that it names ([`point_keys`]).
+//! 2. Each entry changes only keys that it names, and the read names none of them ([`PendingWrites`]). Every other entry,
+//!    such as a split, a step of a merge, a flush or a change of the membership, is a barrier that no read overtakes.
+//! 3. No key of the read has a deadline ([`has_deadline`]), because every entry advances the group's clock.
+
+use crate::command::{Command, Operation, Slice};
+use crate::limits::LOOKED_KEYS_MAX;
+use crate::look::Look;
+use crate::query::Query;
+use crate::record::Record;
+use crate::state::{State, user_row};
+use crate::transaction::Decoded;
+use multiraft::{Entry, Index, Payload, Unapplied};
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
+
+/// The number of writes of keys that one group tracks, which bounds its memory. An entry that exceeds it is a barrier.
+const WRITES_MAX: usize = 1 << 16;
+
+/// The keys that a group's committed, unapplied entries may change. Each entry is decoded once, when a read first needs it.
+/// Keys are known by their hashes, so a collision only makes a read wait.
+#[derive(Debug, Default)]
+pub struct PendingWrites {
+    /// The last entry that was examined.
+    examined: Index,
+    /// Whether that entry is a barrier. Nothing behind a barrier is examined until the barrier is applied.
+    ends_with_barrier: bool,
+    /// The last entry that names each key.
+    last_write: HashMap<u64, Index, BuildHasherDefault<DefaultHasher>>,
+    /// All writes in the order of the log, so that they can be removed from `last_write` when they are applied.
+    writes: VecDeque<(Index, u64)>,
+}
+
+impl PendingWrites {
+    /// Returns `true` if all entries that were examined are `applied`.
+    pub fn is_obsolete(&self, applied: Index) -> bool {
+        self.examined <= applied
+    }
+
+    /// Returns `true` if it is certain that the `unapplied` entries change none of `keys`, except by expiry.
+    pub fn spares(&mut self, keys: &[Slice<'_>], unapplied: Unapplied<'_>) -> bool {
+        self.forget_through(unapplied.applied());
+        let mut entries = unapplied.after(self.examined);
+        while !self.ends_with_barrier
+            && let Some(entry) = entries.next()
+        {
+            self.examined = entry.id.index;
+            self.ends_with_barrier = !self.note(entry);
+        }
+        let is_clear = match self.ends_with_barrier {
+            true => unapplied.last() < self.examined,
+            false => unapplied.last() <= self.examined,
+        };
+        is_clear && keys.iter().all(|key| !self.last_write.contains_key(&hash(*key)))
+    }
+
+    fn forget_through(&mut self, applied: Index) {
+        self.ends_with_barrier &= self.examined > applied;
+        while let Some(&(index, key)) = self.writes.front().filter(|(index, _)| *index <= applied) {
+            self.writes.pop_front();
+            if self.last_write.get(&key) == Some(&index) {
+                self.last_write.remove(&key);
+            }
+        }
+    }
+
+    /// Records the keys that an entry may change. Returns `false` if it is a barrier.
+    fn note(&mut self, entry: &Entry) -> bool {
+        let payload = match &entry.payload {
+            Payload::Noop(_) => return true,
+            Payload::Membership(_) => return false,
+            Payload::Command(_, payload) => payload,
+        };
+        // Splits, merges, audits and repairs of the clock have formats of their own, so they do not decode.
+        Command::decode(payload).is_ok_and(|command| {
+            all_written(&command, &mut |key| {
+                let has_room = self.writes.len() < WRITES_MAX;
+                if has_room {
+                    let key = hash(key);
+                    self.writes.push_back((entry.id.index, key));
+                    self.last_write.insert(key, entry.id.index);
+                }
+                has_room
+            })
+        })
+    }
+}
+
+fn hash(key: Slice<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key.0);
+    hasher.finish()
+}
+
+/// Calls `accept` for each key that `command` may change. Returns `false` if `accept` does, or if the command may change
+/// keys that it does not name.
+fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool) -> bool {
+    match command {
+        Command::Put { key, .. }
+        | Command::Set { key, .. }
+        | Command::Take { key }
+        | Command::Touch { key, .. }
+        | Command::Add { key, .. }
+        | Command::AddFloat { key, .. }
+        | Command::Append { key, .. }
+        | Command::SetRange { key, .. }
+        | Command::Expire { key, .. }
+        | Command::CompareAndSet { key, .. }
+        | Command::SetBit { key, .. }
+        | Command::Copy { to: key, .. }
+        | Command::Combine { to: key, .. } => accept(*key),
+        Command::Rename { key, to, .. } => accept(*key) && accept(*to),
+        Command::Delete { keys } => keys.iter().all(|key| accept(*key)),
+        Command::PutMany { pairs, .. } => pairs.iter().all(|(key, _)| accept(*key)),
+        Command::Batch { operations } => operations
+            .iter()
+            .all(|(Operation::Put(key, _) | Operation::Delete(key))| accept(*key)),
+        Command::Once { command, .. } => {
+            Command::decode_once(*command).is_ok_and(|command| all_written(&command, accept))
+        }
+        Command::Transaction { steps, .. } | Command::Exec { steps, .. } => {
+            steps.iter().all(|step| match step.decode() {
+                Ok(Decoded::Write(command)) => all_written(&command, accept),
+                Ok(Decoded::Read(_)) => true,
+                Err(_) => false,
+            })
+        }
+        Command::Flush | Command::FlushSpan { .. } => false,
+    }
+}
+
+/// Returns the keys of an encoded read whose answer depends only on their rows, provided that none has a deadline. Returns
+/// `None` for any other read, and for one with so many keys that checking them would delay other requests.
+pub fn point_keys(query: &[u8]) -> Option<Vec<Slice<'_>>> {
+    let keys = match Query::decode(query) {
+        Ok(Query::Get { key } | Query::Length { key } | Query::Range { key, .. }) => vec![key],
+        Ok(Query::GetMany { keys } | Query::Exists { keys } | Query::Versions { keys }) => keys,
+        // The answer to `Expiry` includes the group's time.
+        Ok(
+            Query::Expiry { .. }
+            | Query::Scan(_)
+            | Query::Count
+            | Query::CountSpan { .. }
+            | Query::Weigh { .. },
+        ) => {
+            return None;
+        }
+        Err(_) => Look::decode(query).ok()?.keys,
+    };
+    (keys.len() <= LOOKED_KEYS_MAX).then_some(keys)
+}
+
+/// Returns `true` if the row of `key` has a deadline, whether it has passed or not.
+pub fn has_deadline<S: State + ?Sized>(state: &S, key: Slice<'_>) -> bool {
+    state.head(&user_row(key.0)).is_some_and(|(head, _)| {
+        let record = Record::decode(head).expect("rows are checked when they are read");
+        record.deadline.is_some()
+    })
+}
+
+#[cfg(test)]
+mod tests;

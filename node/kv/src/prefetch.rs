@@ -1,0 +1,262 @@
+//! Reads the rows that applying a batch of entries will read, without applying it. Over a state whose reads start loads instead
+//! of waiting for the disk, this fetches all rows of the batch in parallel.
+//!
+//! The reads are only hints, so this module is no part of the deterministic behaviour. It looks at the state before the batch,
+//! in which rows that are not loaded yet seem absent. A row that it overlooks is read from the disk when the entry is applied.
+
+use crate::command::{Command, Expect, Operation, Slice};
+use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVERY, SWEPT_MAX};
+use crate::once::{ANSWER, BEHIND, Mark, SWEPT, answer_row};
+use crate::query::{Query, evaluate_now};
+use crate::record::Record;
+use crate::span::Span;
+use crate::split::rows_of;
+use crate::state::{Counters, State, USER, deadline_row, deadline_rows, read_deadline_row, user_key};
+use crate::transaction::{Decoded, Step, Watched};
+use bytes::Bytes;
+use multiraft::Stamp;
+use std::ops::{Bound, ControlFlow};
+
+/// The number of commands and steps of one batch whose scans are prefetched. Applying may reject a transaction early, so
+/// without a limit the prefetch could take much longer than the batch itself.
+const SCANS_MAX: usize = 16;
+
+/// The reads for one batch of entries of a group.
+pub struct Prefetch<'s, S: ?Sized> {
+    state: &'s S,
+    span: Span<'s>,
+    /// The counters before the batch, but with the clock after it.
+    counters: Counters,
+    /// The buffer for the row of a user key.
+    row: Vec<u8>,
+    /// The number of times that the batch may purge expired keys.
+    purges: usize,
+    /// The number of times that the batch sweeps kept answers.
+    sweeps: usize,
+    scans: usize,
+}
+
+impl<'s, S: State + ?Sized> Prefetch<'s, S> {
+    /// Begins a batch of a group that serves the keys of `span`.
+    pub fn begin(state: &'s S, span: Span<'s>) -> Self {
+        Prefetch {
+            state,
+            span,
+            counters: Counters::load(state),
+            row: Vec::new(),
+            purges: 0,
+            sweeps: 0,
+            scans: 0,
+        }
+    }
+
+    /// Notes the stamp of an entry. Call it once for each entry that has one.
+    pub fn stamp(&mut self, stamp: Stamp) {
+        self.counters.clock = self.counters.clock.max(stamp.0);
+        self.purges += 1;
+    }
+
+    /// Reads the rows that an encoded command names.
+    pub fn command(&mut self, payload: &[u8]) {
+        if let Ok(command) = Command::decode(payload) {
+            self.write(&command);
+        }
+    }
+
+    /// Reads the expired keys and answers that the batch will remove.
+    pub fn finish(mut self) {
+        let Counters {
+            clock,
+            next_expiry,
+            answers_until,
+            ..
+        } = self.counters;
+        if next_expiry <= clock {
+            self.expired();
+        }
+        if answers_until > 0 && answers_until <= clock {
+            self.answers(&[ANSWER], self.purges);
+        }
+        if self.sweeps > 0 {
+            let from = self.state.get(SWEPT);
+            self.answers(from.as_deref().unwrap_or(&[ANSWER]), self.sweeps);
+        }
+    }
+
+    fn write(&mut self, command: &Command<'_>) {
+        match command {
+            Command::Put { key, .. } => self.key(*key, false),
+            Command::Set { key, get, .. } => self.key(*key, *get),
+            Command::CompareAndSet { key, expect, .. } => self.key(*key, matches!(expect, Expect::Value(_))),
+            Command::Take { key }
+            | Command::Touch { key, .. }
+            | Command::Add { key, .. }
+            | Command::AddFloat { key, .. }
+            | Command::Append { key, .. }
+            | Command::SetRange { key, .. }
+            | Command::Expire { key, .. }
+            | Command::SetBit { key, .. } => self.key(*key, true),
+            Command::Delete { keys } => self.keys(keys, false),
+            Command::PutMany { pairs, .. } => pairs.iter().for_each(|(key, _)| self.key(*key, false)),
+            Command::Batch { operations } if operations.is_empty() => self.uncounted(),
+            Command::Batch { operations } => {
+                for Operation::Put(key, _) | Operation::Delete(key) in operations {
+                    self.key(*key, false);
+                }
+            }
+            Command::Rename { key, to, .. } | Command::Copy { key, to, .. } => {
+                self.key(*key, true);
+                self.key(*to, false);
+            }
+            Command::Combine { to, keys, .. } => {
+                self.keys(keys, true);
+                self.key(*to, false);
+            }
+            Command::Flush => self.flush(self.span),
+            Command::FlushSpan { start, end } => self.flush(Span::new(*start, *end)),
+            Command::Once { mark, command } => self.once(mark, *command),
+            Command::Transaction { watched, steps } | Command::Exec { watched, steps, .. } => {
+                self.transaction(watched, steps);
+            }
+        }
+    }
+
+    fn read(&mut self, query: &Query<'_>) {
+        match query {
+            Query::Get { key } | Query::Range { key, .. } => self.key(*key, true),
+            Query::Length { key } | Query::Expiry { key } => self.key(*key, false),
+            Query::GetMany { keys } => self.keys(keys, true),
+            Query::Exists { keys } | Query::Versions { keys } => self.keys(keys, false),
+            Query::Scan(_) | Query::Count | Query::CountSpan { .. } | Query::Weigh { .. } => {
+                if self.span.holds_query(query) && self.may_scan() {
+                    evaluate_now(self.state, query, &self.counters, self.span);
+                }
+            }
+        }
+    }
+
+    fn transaction(&mut self, watched: &[Watched<'_>], steps: &[Step<'_>]) {
+        watched.iter().for_each(|one| self.key(one.key, false));
+        self.purges += steps.len() / PURGE_KEYS_MAX;
+        for step in steps.iter().map_while(|step| step.decode().ok()) {
+            match step {
+                Decoded::Write(command) => self.write(&command),
+                Decoded::Read(query) => self.read(&query),
+            }
+        }
+    }
+
+    fn once(&mut self, mark: &Mark, command: Slice<'_>) {
+        let Ok(command) = Command::decode_once(command) else {
+            return;
+        };
+        let kept = command
+            .routing_key()
+            .map(|key| self.state.get(&answer_row(key, mark)));
+        if kept == Some(None) {
+            self.write(&command);
+            self.sweeps += usize::from(mark.number.is_multiple_of(SWEEP_EVERY));
+        }
+    }
+
+    fn keys(&mut self, keys: &[Slice<'_>], needs_values: bool) {
+        keys.iter().for_each(|key| self.key(*key, needs_values));
+    }
+
+    fn key(&mut self, key: Slice<'_>, needs_value: bool) {
+        self.row.clear();
+        self.row.push(USER);
+        self.row.extend_from_slice(key.0);
+        if needs_value {
+            self.state.get(&self.row);
+        } else {
+            self.state.head(&self.row);
+        }
+    }
+
+    /// Counts a scan. Returns `false` if the batch has had too many.
+    fn may_scan(&mut self) -> bool {
+        self.scans += 1;
+        self.scans <= SCANS_MAX
+    }
+
+    fn flush(&mut self, span: Span<'_>) {
+        if self.may_scan() {
+            heads(self.state, span, FLUSH_KEYS_MAX, |_, _| {});
+        }
+    }
+
+    /// Reads the next keys that a split or a merge left uncounted, and their rows in the index of deadlines.
+    fn uncounted(&mut self) {
+        let Some(from) = self.counters.uncounted.clone().filter(|_| self.may_scan()) else {
+            return;
+        };
+        let (span, mut index) = (
+            Span {
+                start: &from,
+                ..self.span
+            },
+            Vec::new(),
+        );
+        heads(self.state, span, COUNTED_KEYS_MAX + 1, |key, head| {
+            let deadline = Record::decode(head.clone()).and_then(|record| record.deadline);
+            index.extend(deadline.map(|deadline| deadline_row(deadline, key)));
+        });
+        for row in index {
+            self.state.get(&row);
+        }
+    }
+
+    fn expired(&mut self) {
+        let (most, mut keys) = (self.purges * PURGE_KEYS_MAX, Vec::new());
+        let (start, end) = deadline_rows();
+        self.state
+            .scan(start, end, &mut |row, _| match read_deadline_row(row) {
+                Some((deadline, key)) if deadline <= self.counters.clock && keys.len() < most => {
+                    keys.push(key.to_vec());
+                    ControlFlow::Continue(())
+                }
+                _ => ControlFlow::Break(()),
+            });
+        keys.iter().for_each(|key| self.key(Slice(key), false));
+    }
+
+    /// Reads the kept answers that this many `sweeps` look at.
+    fn answers(&self, from: &[u8], sweeps: usize) {
+        let mut left = sweeps * SWEPT_MAX + 1;
+        let (start, end) = (Bound::Included(from), Bound::Excluded(BEHIND));
+        self.state.scan(start, end, &mut |_, _| count_down(&mut left));
+    }
+}
+
+/// Visits the first user keys of `span` with the heads of their rows. `most` is their number, and at least 1.
+pub(crate) fn heads<S: State + ?Sized>(
+    state: &S,
+    span: Span<'_>,
+    most: usize,
+    mut visit: impl FnMut(&[u8], &Bytes),
+) {
+    let ([(start, end), _], mut left) = (rows_of(span), most);
+    state.scan_heads(
+        Bound::Included(&start),
+        Bound::Excluded(&end),
+        &mut |row, head, _| {
+            visit(
+                user_key(row).expect("only user rows lie between the bounds"),
+                head,
+            );
+            count_down(&mut left)
+        },
+    );
+}
+
+fn count_down(left: &mut usize) -> ControlFlow<()> {
+    *left -= 1;
+    match left {
+        0 => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,251 @@
+//! A prefetch reads exactly the rows that applying reads, and whole values only where applying does.
+
+use super::*;
+use crate::state::{Visit, VisitHeads};
+use crate::{Applier, BitOperation, Condition, ExpireCondition, Inherited, Lifetime, Scan};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// Rows that record their reads: `true` for a whole row, `false` for only its head.
+#[derive(Clone, Default)]
+struct Recorded {
+    rows: BTreeMap<Bytes, Bytes>,
+    reads: RefCell<BTreeMap<Bytes, bool>>,
+}
+
+impl Recorded {
+    fn record(&self, key: &[u8], is_whole: bool) {
+        *self
+            .reads
+            .borrow_mut()
+            .entry(Bytes::copy_from_slice(key))
+            .or_default() |= is_whole;
+    }
+
+    fn apply(&mut self, stamp: u64, command: &Command<'_>) {
+        let mut applier = Applier::begin(self);
+        applier.command(Stamp(stamp), &command.encode());
+        applier.finish();
+    }
+
+    /// Returns the reads of the prefetch, after checking that applying makes the same ones.
+    fn compare(&self, stamp: u64, command: &Command<'_>) -> BTreeMap<Bytes, bool> {
+        let mut rows = self.clone();
+        rows.reads.take();
+        let mut prefetch = Prefetch::begin(&rows, Span::ALL);
+        prefetch.stamp(Stamp(stamp));
+        prefetch.command(&command.encode());
+        prefetch.finish();
+        let prefetched = rows.reads.take();
+        rows.apply(stamp, command);
+        let mut applied = rows.reads.take();
+        // A row that the command itself has written is in memory.
+        applied.retain(|row, _| {
+            prefetched.contains_key(row) || self.rows.contains_key(row) || !rows.rows.contains_key(row)
+        });
+        assert_eq!(prefetched, applied, "{command:?}");
+        prefetched
+    }
+}
+
+impl State for Recorded {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.record(key, true);
+        self.rows.get(key).cloned()
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        self.rows.insert(key, value);
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        self.record(key, true);
+        self.rows.replace(key, value)
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        self.record(key, false);
+        self.rows.replace_head(key, value)
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.rows.remove(key);
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        self.rows.scan(start, end, &mut |key, row| {
+            self.record(key, true);
+            visit(key, row)
+        });
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        self.record(key, false);
+        self.rows.head(key)
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
+        self.rows.scan_heads(start, end, &mut |key, head, length| {
+            self.record(key, false);
+            visit(key, head, length)
+        });
+    }
+}
+
+const A: Slice<'static> = Slice(b"a");
+const B: Slice<'static> = Slice(b"b");
+const ONE: Slice<'static> = Slice(b"1");
+
+fn set(key: Slice<'_>, lifetime: Lifetime, get: bool) -> Command<'_> {
+    Command::Set {
+        key,
+        value: ONE,
+        condition: Condition::Always,
+        lifetime,
+        get,
+    }
+}
+
+fn once(number: u64, command: &[u8]) -> Command<'_> {
+    let mark = Mark {
+        client: 1,
+        number,
+        expires: 3000,
+    };
+    Command::Once {
+        mark,
+        command: Slice(command),
+    }
+}
+
+/// Returns rows with two plain keys, a key that expires at 2000, and an answer that expires at 3000.
+fn filled() -> Recorded {
+    let mut rows = Recorded::default();
+    rows.apply(1000, &set(A, Lifetime::Forever, false));
+    rows.apply(1000, &once(1, &set(B, Lifetime::Forever, false).encode()));
+    rows.apply(1000, &set(Slice(b"c"), Lifetime::Until(2000), false));
+    rows
+}
+
+#[test]
+fn every_command_is_prefetched() {
+    let (key, to, value, bytes_max, lifetime) = (A, B, ONE, 100, Lifetime::After(5));
+    let swap = |expect| Command::CompareAndSet {
+        key,
+        expect,
+        value: Some(value),
+        lifetime,
+    };
+    let commands = [
+        Command::Put { key, value },
+        set(key, lifetime, false),
+        set(key, lifetime, true),
+        Command::Delete { keys: vec![A, B] },
+        Command::Take { key },
+        Command::Touch { key, lifetime },
+        Command::PutMany {
+            pairs: vec![(Slice(b"x"), ONE), (B, ONE)],
+            absent: true,
+        },
+        Command::Add { key, delta: 1 },
+        Command::AddFloat { key, delta: ONE },
+        Command::Append {
+            key,
+            value,
+            bytes_max,
+        },
+        Command::SetRange {
+            key,
+            offset: 1,
+            value,
+            bytes_max,
+        },
+        Command::Expire {
+            key,
+            lifetime,
+            condition: ExpireCondition::default(),
+        },
+        swap(Expect::Present),
+        swap(Expect::Value(ONE)),
+        Command::Batch {
+            operations: vec![Operation::Put(A, ONE), Operation::Delete(B)],
+        },
+        Command::Flush,
+        Command::FlushSpan { start: B, end: None },
+        Command::Rename {
+            key,
+            to,
+            absent: false,
+        },
+        Command::Copy {
+            key,
+            to,
+            replace: true,
+        },
+        Command::SetBit {
+            key,
+            offset: 1,
+            bit: true,
+            bytes_max,
+        },
+        Command::Combine {
+            operation: BitOperation::Or,
+            to,
+            keys: vec![A],
+        },
+    ];
+    for command in commands {
+        filled().compare(1000, &command);
+    }
+}
+
+#[test]
+fn a_set_reads_only_the_head_of_the_old_value() {
+    for command in [Command::Put { key: A, value: ONE }, set(A, Lifetime::Keep, false)] {
+        assert!(!filled().compare(1000, &command)[&b"\x10a"[..]]);
+    }
+}
+
+#[test]
+fn steps_and_kept_answers_are_prefetched() {
+    let take = Command::Take { key: B }.encode();
+    let scan = Scan {
+        start: Slice(b"c"),
+        examine: 5,
+        values: true,
+        ..Scan::default()
+    };
+    let (length, scan) = (Query::Length { key: A }.encode(), Query::Scan(scan).encode());
+    let steps = vec![
+        Step::Write(Slice(&take)),
+        Step::Read(Slice(&length)),
+        Step::Read(Slice(&scan)),
+    ];
+    let watched = vec![Watched {
+        key: Slice(b"x"),
+        version: None,
+    }];
+    let exec = Command::Exec {
+        watched,
+        steps,
+        bytes_max: 1000,
+    };
+    for command in [exec, once(1, &take), once(2, &take), once(SWEEP_EVERY, &take)] {
+        filled().compare(1000, &command);
+    }
+}
+
+#[test]
+fn purges_and_recounts_are_prefetched() {
+    let (mut rows, count) = (
+        filled(),
+        Command::Batch {
+            operations: Vec::new(),
+        },
+    );
+    assert_eq!(rows.compare(1000, &count).len(), 1);
+    assert_eq!(rows.compare(2000, &count).len(), 3);
+    assert_eq!(rows.compare(3000, &count).len(), 4);
+    Inherited::of(&mut rows);
+    assert_eq!(rows.compare(1000, &count).len(), 5);
+}

@@ -1,0 +1,167 @@
+//! Several commands and queries as one entry: what the steps of a transaction are, and how they run. Steps stay encoded
+//! inside the command, so that decoding a command never recurses; a transaction is no step, and neither is a command that takes
+//! effect once.
+
+use crate::answer::{self, Failure};
+use crate::apply::Applier;
+use crate::command::{Command, Slice, Undecodable};
+use crate::draft::Draft;
+use crate::limits::{EXEC_ROWS_BYTES_MAX, GET_MANY_BYTES_MAX, PURGE_KEYS_MAX, STEP_BYTES};
+use crate::query::{self, Query};
+use crate::span::Span;
+use crate::state::State;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A key that must be as it was when it was looked at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watched<'a> {
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// Its version then; None: it did not exist.
+    pub version: Option<u64>,
+}
+
+/// One step of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step<'a> {
+    /// An encoded command.
+    Write(#[serde(borrow)] Slice<'a>),
+    /// An encoded query.
+    Read(Slice<'a>),
+}
+
+pub(crate) enum Decoded<'a> {
+    Write(Command<'a>),
+    Read(Query<'a>),
+}
+
+impl<'a> Step<'a> {
+    /// Bytes of what it holds.
+    pub(crate) fn len(&self) -> usize {
+        let (Step::Write(Slice(bytes)) | Step::Read(Slice(bytes))) = self;
+        bytes.len()
+    }
+
+    pub(crate) fn decode(&self) -> Result<Decoded<'a>, Undecodable> {
+        match *self {
+            Step::Read(query) => Query::decode(query.0).map(Decoded::Read),
+            Step::Write(command) => match Command::decode(command.0)? {
+                Command::Transaction { .. } | Command::Exec { .. } | Command::Once { .. } => Err(Undecodable),
+                command => Ok(Decoded::Write(command)),
+            },
+        }
+    }
+
+    pub(crate) fn routing_key(&self) -> Option<&'a [u8]> {
+        match self.decode().ok()? {
+            Decoded::Write(command) => command.routing_key(),
+            Decoded::Read(query) => query.routing_key(),
+        }
+    }
+
+    /// True when every key it names is in the span; what cannot be decoded names none.
+    pub(crate) fn is_within(&self, span: Span<'_>) -> bool {
+        match self.decode() {
+            Ok(Decoded::Write(command)) => span.holds_command(&command),
+            Ok(Decoded::Read(query)) => span.holds_query(&query),
+            Err(Undecodable) => true,
+        }
+    }
+}
+
+/// Bytes before each step's answer.
+const FRAME_BYTES: usize = 4;
+
+impl<S: State + ?Sized> Applier<'_, S> {
+    /// Runs all steps, or none if a watched key has changed. A step that fails stops no other; what cannot be decoded stops
+    /// all before the first. Where the answers are long together, some are replaced although their steps took effect: `exec`
+    /// does not do that.
+    pub(crate) fn transaction(
+        &mut self,
+        watched: &[Watched<'_>],
+        steps: &[Step<'_>],
+    ) -> Result<Bytes, Failure> {
+        let steps = decoded(steps)?;
+        self.steps += steps.len() as u64;
+        if self.has_changed(watched) {
+            return Ok(answer::nil());
+        }
+        let mut bytes = 0;
+        let answers: Vec<Bytes> = steps
+            .iter()
+            .map(|step| {
+                let given = self.step(step);
+                bytes += given.len();
+                match bytes > GET_MANY_BYTES_MAX {
+                    true => answer::failed(Failure::AnswerTooLong),
+                    false => given,
+                }
+            })
+            .collect();
+        Ok(answer::many(&answers))
+    }
+
+    /// The same, but no step takes effect unless all answers can be given, which together have up to `bytes_max` bytes, and the rows
+    /// that they concern are not too long.
+    pub(crate) fn exec(
+        &mut self,
+        watched: &[Watched<'_>],
+        steps: &[Step<'_>],
+        bytes_max: u64,
+    ) -> Result<Bytes, Failure> {
+        let steps = decoded(steps)?;
+        self.steps += steps.len() as u64;
+        if self.has_changed(watched) {
+            return Ok(answer::nil());
+        }
+        // Every entry removes some keys whose time is over. Many steps may write more of them.
+        (0..steps.len() / PURGE_KEYS_MAX).for_each(|_| self.purge());
+        let bytes_max =
+            usize::try_from(bytes_max).map_or(GET_MANY_BYTES_MAX, |most| most.min(GET_MANY_BYTES_MAX));
+        let mut state = &mut *self.state;
+        let mut draft = Draft::over(&mut state);
+        let mut trial = Applier {
+            state: &mut draft,
+            loaded: self.counters.clone(),
+            counters: self.counters.clone(),
+            span: self.span,
+            steps: 0,
+        };
+        let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
+        for step in &steps {
+            let answer = trial.step(step);
+            bytes += FRAME_BYTES + answer.len();
+            if bytes > bytes_max {
+                return Err(Failure::AnswerTooLong);
+            }
+            if trial.state.touched() + (answers.len() + 1) * STEP_BYTES > EXEC_ROWS_BYTES_MAX {
+                return Err(Failure::TooMuch);
+            }
+            answers.push(answer);
+        }
+        self.counters = trial.counters;
+        draft.keep();
+        Ok(answer::many(&answers))
+    }
+
+    fn has_changed(&self, watched: &[Watched<'_>]) -> bool {
+        watched.iter().any(|one| self.version(one.key.0) != one.version)
+    }
+
+    fn step(&mut self, step: &Decoded<'_>) -> Bytes {
+        match step {
+            Decoded::Write(command) => self.run(command).unwrap_or_else(answer::failed),
+            Decoded::Read(query) => query::evaluate_now(self.state, query, &self.counters, self.span),
+        }
+    }
+}
+
+fn decoded<'a>(steps: &[Step<'a>]) -> Result<Vec<Decoded<'a>>, Failure> {
+    let steps = steps.iter().map(Step::decode).collect::<Result<Vec<_>, _>>();
+    steps.map_err(|Undecodable| Failure::Undecodable)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,79 @@
+//! Conditional orders. An order is checked outside the meta group, against a picture that may be out of date
+//! when the order is applied. The order therefore carries the part of the state that its check used, and the
+//! meta group refuses it with `Refused::Changed` if that part differs. The sender then checks it again.
+//!
+//! A condition compares contents, not a version number. A counter would have to be raised by commands that
+//! older nodes also apply, and would let every move, split or election invalidate every order.
+
+use crate::record::{NodeState, Planned, Settings};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The state that an order was checked against. The order of the fields is the format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The names of the labels that the check used. Other labels may change.
+    pub labels: BTreeSet<String>,
+    /// The [`node_digest`] of all nodes.
+    pub nodes: u64,
+    /// The rules of placement.
+    pub settings: Settings,
+    /// Ranges that must have no operation in flight, each with the generation that it must have.
+    pub idle_ranges: Vec<(u64, u64)>,
+    /// Set if the order allows a node to stop.
+    pub majorities: Option<Majorities>,
+}
+
+/// Requires that no further range has come to depend on a node for its majority. Replicas may move and ranges
+/// may split in any other way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Majorities {
+    /// The node that may stop.
+    pub node: u64,
+    /// The other nodes that the check did not count on.
+    pub absent: BTreeSet<u64>,
+    /// The dependent replica sets that the check saw and accepted. The meta group cannot judge these itself,
+    /// because it does not know which replicas vote.
+    pub accepted: BTreeSet<Vec<u64>>,
+}
+
+impl Majorities {
+    /// Returns the replica sets of a range that include the node and have no majority without it and the
+    /// absent nodes. With an operation in flight, the sets before and after the operation are considered.
+    pub fn dependent_sets(&self, homes: &[u64], running: Option<&Planned>) -> Vec<Vec<u64>> {
+        let is_dependent = |set: &Vec<u64>| {
+            let others = set.iter().filter(|home| **home != self.node);
+            let staying = others.filter(|home| !self.absent.contains(home)).count();
+            set.contains(&self.node) && staying * 2 <= set.len()
+        };
+        let sets = before_and_after(homes, running).into_iter();
+        sets.filter(is_dependent).collect()
+    }
+}
+
+/// Returns the sorted nodes of a range's replicas before and after its operation, whichever step that is at.
+pub fn before_and_after(homes: &[u64], running: Option<&Planned>) -> [Vec<u64>; 2] {
+    let (comes, goes) = running.map_or((None, None), |planned| planned.kind.changes(planned.node));
+    let (comes, goes) = (comes.map(|node| node.0), goes.map(|node| node.0));
+    let set = |with: Option<u64>, without: Option<u64>| {
+        let all: BTreeSet<u64> = homes.iter().copied().chain(with).collect();
+        all.into_iter().filter(|home| Some(*home) != without).collect()
+    };
+    [set(goes, comes), set(comes, goes)]
+}
+
+/// Returns a digest of the nodes' states, their values of `labels`, and their maintenance. `nodes` must be in
+/// the order of their IDs. The calculation is part of the log format.
+pub fn node_digest<'a>(
+    nodes: impl Iterator<Item = (u64, NodeState, &'a BTreeMap<String, String>)>,
+    labels: &BTreeSet<String>,
+    maintenance: &BTreeMap<u64, u64>,
+) -> u64 {
+    let rows = nodes.map(|(id, state, values)| {
+        let values: Vec<Option<&String>> = labels.iter().map(|name| values.get(name)).collect();
+        (id, state, values, maintenance.get(&id))
+    });
+    let bytes = postcard::to_stdvec(&rows.collect::<Vec<_>>());
+    xxh3_64(&bytes.expect("plain data always has a byte form"))
+}

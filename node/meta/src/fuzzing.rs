@@ -1,0 +1,344 @@
+//! The decoders of the meta group as functions of bytes, and encodings that they must take: for fuzzers and for the tests
+//! that replay what they found.
+
+use crate::condition::{Condition, Majorities};
+use crate::descriptor::RangeDescriptor;
+use crate::encoding::Described;
+use crate::{
+    Addresses, Answer, Applier, Command, Ending, Fleet, JournalEntry, JournalKind, KnownRange, Member, News,
+    NodeRecord, NodeState, Operation, OperationKind, OperationState, Overview, Placement, Planned, Query,
+    Refused, Reported, Settings, Summary, evaluate,
+};
+use bytes::Bytes;
+use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+/// A command of the meta group's log.
+pub fn command(data: &[u8]) -> bool {
+    again(Command::decode(data).ok(), Command::encode, |bytes| {
+        Command::decode(bytes).ok()
+    })
+}
+
+/// A command, applied twice to a small cluster: whatever it is, there is an answer, and no invariant breaks.
+pub fn apply(data: &[u8]) -> bool {
+    let mut rows = rows();
+    for stamp in [1_000, 2_000] {
+        let mut applier = Applier::begin(&mut rows);
+        let answer = applier.command(Stamp(stamp), data);
+        applier.finish();
+        Answer::decode(&answer).expect("apply answers with an answer");
+    }
+    Command::decode(data).is_ok()
+}
+
+/// A query, evaluated on a small cluster.
+pub fn query(data: &[u8]) -> bool {
+    Answer::decode(&evaluate(&rows(), data)).expect("a query answers with an answer");
+    again(Query::decode(data).ok(), Query::encode, |bytes| {
+        Query::decode(bytes).ok()
+    })
+}
+
+/// An answer.
+pub fn answer(data: &[u8]) -> bool {
+    again(Answer::decode(data).ok(), Answer::encode, |bytes| {
+        Answer::decode(bytes).ok()
+    })
+}
+
+fn again<T: PartialEq + Debug>(
+    read: Option<T>,
+    encode: impl Fn(&T) -> Bytes,
+    decode: impl Fn(&[u8]) -> Option<T>,
+) -> bool {
+    let Some(read) = read else { return false };
+    assert_eq!(
+        decode(&encode(&read)),
+        Some(read),
+        "what is read can be written and read again"
+    );
+    true
+}
+
+/// A small cluster.
+fn rows() -> BTreeMap<Bytes, Bytes> {
+    let mut rows = BTreeMap::new();
+    let mut applier = Applier::begin(&mut rows);
+    for command in &commands()[..4] {
+        applier.command(Stamp(900), &command.encode());
+    }
+    applier.finish();
+    rows
+}
+
+fn member(node: u64) -> Member {
+    Member {
+        node: NodeId(node),
+        addresses: Addresses {
+            quic: "n:7400".to_owned(),
+            http: "n:7401".to_owned(),
+            resp: "n:6380".to_owned(),
+        },
+        labels: BTreeMap::from([("zone".to_owned(), "a".to_owned())]),
+        version: "0.1.0".to_owned(),
+    }
+}
+
+fn range(group: u64, start: &'static str, end: Option<&'static str>, generation: u64) -> Described {
+    Described(RangeDescriptor {
+        group: GroupId(group),
+        start: Bytes::from_static(start.as_bytes()),
+        end: end.map(|end| Bytes::from_static(end.as_bytes())),
+        generation,
+        replicas: BTreeMap::from([(ReplicaId(1), NodeId(1)), (ReplicaId(2), NodeId(2))]),
+    })
+}
+
+fn planned() -> Planned {
+    Planned {
+        kind: OperationKind::AddReplica,
+        group: GroupId::META,
+        generation: 1,
+        node: NodeId(2),
+        inputs: "1 voter".to_owned(),
+        reason: "3 are wanted".to_owned(),
+    }
+}
+
+fn commands() -> Vec<Command> {
+    let report = |range, term| Command::Report {
+        node: NodeId(1),
+        ranges: vec![Reported { range, term }],
+    };
+    vec![
+        Command::Bootstrap {
+            nodes: vec![member(1), member(2)],
+            ranges: vec![range(1, "", Some(""), 1), range(2, "", None, 1)],
+        },
+        Command::Join {
+            file: 7,
+            member: member(3),
+        },
+        Command::Grant {
+            node: NodeId(1),
+            count: 100,
+        },
+        report(range(5, "m", None, 2), 300),
+        Command::Update(member(2)),
+        report(range(2, "", Some("m"), 2), 1),
+        Command::Resync,
+        Command::Begin(planned()),
+        Command::Progress {
+            id: 1,
+            step: "a learner".to_owned(),
+        },
+        Command::End {
+            id: 1,
+            ending: Ending::Failed,
+            reason: "it does not answer".to_owned(),
+        },
+        Command::Record {
+            planned: Planned {
+                kind: OperationKind::SplitRange,
+                ..planned()
+            },
+            step: "the right part is range 9".to_owned(),
+        },
+        Command::SetNode {
+            node: NodeId(2),
+            state: NodeState::Draining,
+            reason: "maintenance".to_owned(),
+        },
+        Command::Label {
+            node: NodeId(2),
+            labels: BTreeMap::from([
+                ("zone".to_owned(), Some("b".to_owned())),
+                ("disk".to_owned(), None),
+            ]),
+        },
+        Command::Configure(Settings::default()),
+        Command::Merged {
+            group: GroupId(5),
+            into: GroupId(2),
+        },
+        Command::Begin(Planned {
+            kind: OperationKind::MoveReplica { from: NodeId(2) },
+            node: NodeId(3),
+            ..planned()
+        }),
+        Command::Decline {
+            kind: JournalKind::Operation,
+            inputs: "node 3: decommission".to_owned(),
+            reason: "too few nodes would be left".to_owned(),
+        },
+        Command::CountRanges(16),
+    ]
+}
+
+/// Returns the commands that need `FENCING_LEVEL`.
+fn conditional_commands() -> Vec<Command> {
+    let node = NodeId(3);
+    let maintain = Command::Maintain {
+        node,
+        milliseconds: 500,
+    };
+    let rows = rows();
+    let mut condition = Condition::of_rows(&rows, BTreeSet::from(["zone".to_owned()]));
+    condition.idle_ranges = vec![(5, 2)];
+    condition.majorities = Some(Majorities {
+        node: 3,
+        absent: BTreeSet::from([2]),
+        accepted: BTreeSet::from([vec![1, 2, 3]]),
+    });
+    vec![
+        maintain.only_if(condition),
+        maintain,
+        Command::EndMaintenance { node },
+        Command::Stay { node },
+    ]
+}
+
+/// Commands: one of each kind.
+pub fn command_seeds() -> Vec<Vec<u8>> {
+    let all = commands().into_iter().chain(conditional_commands());
+    all.map(|one| one.encode().to_vec()).collect()
+}
+
+/// Queries: one of each kind.
+pub fn query_seeds() -> Vec<Vec<u8>> {
+    let queries = [
+        Query::Fleet { known_version: 300 },
+        Query::Ranges {
+            from: b"key".to_vec(),
+            limit: 10,
+        },
+        Query::Operations,
+        Query::Operation { id: 1 },
+        Query::Journal { before: 0, limit: 10 },
+        Query::Overview { journal: 3 },
+        Query::Placement,
+        Query::Merged { groups: vec![5, 300] },
+        Query::Maintenance,
+        Query::Clock,
+    ];
+    queries.iter().map(|one| one.encode().to_vec()).collect()
+}
+
+/// Answers: one of each kind.
+pub fn answer_seeds() -> Vec<Vec<u8>> {
+    let (node, operation, entry) = (record(), operation(), entry());
+    let fleet = |news| Fleet {
+        version: 9,
+        news,
+        resync: 1,
+        ranges: 2,
+    };
+    let known = KnownRange {
+        range: range(5, "m", None, 2),
+        leader: NodeId(1),
+        term: 300,
+    };
+    let news = News {
+        nodes: vec![node.clone()],
+        meta: Some(range(1, "", Some(""), 1)),
+    };
+    let overview = Overview {
+        summary: Summary {
+            founded: true,
+            nodes: 3,
+            ..Summary::default()
+        },
+        meta: Some(known.clone()),
+        nodes: vec![node],
+        journal: vec![entry.clone()],
+    };
+    let others = [
+        Answer::Done,
+        Answer::Block { first: 4, end: 104 },
+        Answer::Reported {
+            accepted: 3,
+            refused: vec![5, 300],
+        },
+        Answer::Begun(1),
+        Answer::Fleet(fleet(None)),
+        Answer::Fleet(fleet(Some(news))),
+        Answer::Ranges {
+            ranges: vec![known],
+            next: Some(b"m".to_vec()),
+        },
+        Answer::Operations(vec![operation.clone()]),
+        Answer::Journal(vec![entry]),
+        Answer::Overview(Box::new(overview)),
+    ];
+    let refusals = refusals().into_iter().map(Answer::Refused);
+    // The files of the corpus are numbered in this order: what is new comes last.
+    let newest = [
+        Answer::Merged(vec![(5, 2)]),
+        Answer::Placement(Placement {
+            running: vec![operation],
+            settings: Settings::default(),
+            map_version: 300,
+        }),
+        Answer::Maintenance(BTreeMap::from([(3, 7_200_900)])),
+        Answer::Refused(Refused::Changed("range 5 has changed".to_owned())),
+        Answer::Clock(7_200_000),
+    ];
+    let all = others.into_iter().chain(refusals).chain(newest);
+    all.map(|one| one.encode().to_vec()).collect()
+}
+
+fn refusals() -> Vec<Refused> {
+    vec![
+        Refused::Undecodable,
+        Refused::NotFounded,
+        Refused::UsedNode { node: 3 },
+        Refused::UsedFile { node: 3 },
+        Refused::UnknownNode { node: 3 },
+        Refused::Limit {
+            what: "the number of labels".to_owned(),
+            most: 16,
+        },
+        Refused::Impossible("g5 has 0 replicas".to_owned()),
+        Refused::Busy { id: 1 },
+        Refused::Stale { known: 2 },
+        Refused::NoSuchOperation { id: 9 },
+        Refused::Ended { id: 1 },
+        Refused::NoIds,
+        Refused::Left { node: 3 },
+        Refused::Unfit("range 5 has no replica on node 3".to_owned()),
+    ]
+}
+
+fn record() -> NodeRecord {
+    NodeRecord {
+        member: member(3),
+        file: Some(7),
+        state: NodeState::Joined,
+        since: 900,
+    }
+}
+
+fn operation() -> Operation {
+    Operation {
+        id: 1,
+        planned: planned(),
+        state: OperationState::Ended(Ending::Done),
+        step: "it is a voter".to_owned(),
+        begun: 900,
+        changed: 1_000,
+    }
+}
+
+fn entry() -> JournalEntry {
+    JournalEntry {
+        number: 3,
+        when: 900,
+        kind: JournalKind::Join,
+        granted: true,
+        inputs: "node 3".to_owned(),
+        reason: "node 3 joined".to_owned(),
+        times: 1,
+    }
+}

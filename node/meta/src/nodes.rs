@@ -1,0 +1,171 @@
+//! Applies orders about nodes and the rules of placement. `balance/orders.rs` has checked that an order is
+//! safe, and `condition.rs` that this check still holds. This file refuses only what is impossible.
+
+use crate::answer::{Answer, KnownRange, Refused};
+use crate::apply::{Applier, Outcome, check_count, check_text, check_word};
+use crate::limits::{LABELS_MAX, SPREAD_MAX};
+use crate::record::{Ending, JournalKind, NodeRecord, NodeState, Operation, Settings};
+use crate::rows::{self, Labels, Table};
+use flotilla_kv::State;
+use multiraft::{GroupId, NodeId};
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+/// Numbers of replicas that a range can have: an even one bears no more failures than one less.
+const REPLICAS: [u8; 4] = [1, 3, 5, 7];
+
+impl<S: State + ?Sized> Applier<'_, S> {
+    pub(crate) fn set_node(&mut self, node: NodeId, state: NodeState, reason: String) -> Outcome {
+        check_text(&reason)?;
+        let record = self.node(node)?;
+        // Whoever did not come yet is expected again.
+        let state = match (state, record.file) {
+            (NodeState::Joined, None) => NodeState::Expected,
+            _ => state,
+        };
+        if state == record.state {
+            return Ok(Answer::Done);
+        }
+        let inputs = format!("node {} is {}, and is to be {state}", node.0, record.state);
+        if let Err(refused) = self.may_become(&record, state) {
+            self.note(JournalKind::Node, false, inputs, refused.to_string());
+            return Err(refused);
+        }
+        self.put_node(&NodeRecord {
+            state,
+            since: self.clock(),
+            ..record
+        });
+        self.note(JournalKind::Node, true, inputs, reason);
+        Ok(Answer::Done)
+    }
+
+    /// Cancels a decommission and its operations. Does nothing if the node is not leaving.
+    pub(crate) fn stay(&mut self, node: NodeId) -> Outcome {
+        match self.node(node)?.state {
+            NodeState::Leaving => {}
+            NodeState::Left => return Err(Refused::Left { node: node.0 }),
+            _ => return Ok(Answer::Done),
+        }
+        let reason = format!("an operator cancelled the decommission of node {}", node.0);
+        let running: Vec<Operation> = rows::all(self.state, Table::Running);
+        for operation in running.iter().filter(|it| it.planned.takes_replica_off(node)) {
+            self.end(operation.id, Ending::Cancelled, reason.clone())?;
+        }
+        self.set_node(node, NodeState::Joined, reason)
+    }
+
+    fn may_become(&self, record: &NodeRecord, state: NodeState) -> Result<(), Refused> {
+        let node = record.member.node;
+        match (record.state, state) {
+            (NodeState::Left, _) => Err(Refused::Left { node: node.0 }),
+            (NodeState::Expected, NodeState::Draining) => Err(Refused::Unfit(format!(
+                "node {} has not joined yet: there is nothing to drain",
+                node.0
+            ))),
+            (NodeState::Leaving, NodeState::Left) => match self.replica_on(node) {
+                Some(group) => Err(Refused::Unfit(format!(
+                    "node {} has a replica of range {} still",
+                    node.0, group.0
+                ))),
+                None => Ok(()),
+            },
+            (_, NodeState::Left) => Err(Refused::Unfit(format!(
+                "node {} is not leaving: `flotilla node decommission {}` comes first",
+                node.0, node.0
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Some group that has a replica on the node, as far as it was reported.
+    fn replica_on(&self, node: NodeId) -> Option<GroupId> {
+        let meta = rows::known(self.state, GroupId::META);
+        let lives = |known: &KnownRange| known.range.replica_on(node).is_some();
+        let mut found = meta.filter(lives).map(|known| known.range.group);
+        let from = [Table::Ranges as u8];
+        rows::scan(self.state, Table::Ranges, Bound::Included(&from), |_, known| {
+            found = found.or_else(|| lives(&known).then_some(known.range.group));
+            match found {
+                Some(_) => ControlFlow::Break(()),
+                None => ControlFlow::Continue(()),
+            }
+        });
+        found
+    }
+
+    pub(crate) fn label(&mut self, node: NodeId, labels: BTreeMap<String, Option<String>>) -> Outcome {
+        let record = self.node(node)?;
+        for (name, value) in &labels {
+            check_word(name)?;
+            value.iter().try_for_each(|value| check_word(value))?;
+        }
+        let row = rows::numbered(Table::Labels, node.0);
+        let mut given: Labels = rows::get(self.state, &row).unwrap_or_default();
+        for (name, value) in &labels {
+            match value {
+                Some(value) => given.insert(name.clone(), value.clone()),
+                None => given.remove(name),
+            };
+        }
+        check_count("the number of labels", given.len() as u64, LABELS_MAX as u64)?;
+        rows::put(self.state, row, &given);
+        let said = labels.iter().map(|(name, value)| match value {
+            Some(value) => format!("{name}={value}"),
+            None => format!("{name} as the node says"),
+        });
+        let said = said.collect::<Vec<_>>().join(", ");
+        self.put_node(&record); // everybody hears of it
+        self.note(JournalKind::Node, true, format!("node {}", node.0), said);
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn configure(&mut self, settings: Settings) -> Outcome {
+        if !REPLICAS.contains(&settings.replicas) {
+            return Err(Refused::Unfit(format!(
+                "a range has 1, 3, 5 or 7 replicas, not {}: an even number bears no more failures than one less",
+                settings.replicas
+            )));
+        }
+        check_count(
+            "the number of labels",
+            settings.spread.len() as u64,
+            SPREAD_MAX as u64,
+        )?;
+        check_count(
+            "the number of labels",
+            settings.require.len() as u64,
+            LABELS_MAX as u64,
+        )?;
+        let words = settings.require.iter().flat_map(|(name, value)| [name, value]);
+        settings
+            .spread
+            .iter()
+            .chain(words)
+            .try_for_each(|word| check_word(word))?;
+        let before = rows::settings(self.state);
+        if settings != before {
+            rows::put(self.state, rows::single(Table::Settings), &settings);
+            self.note(
+                JournalKind::Settings,
+                true,
+                before.to_string(),
+                settings.to_string(),
+            );
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Only this is set: an operator may have changed the rules since the scheduler read them.
+    pub(crate) fn count_ranges(&mut self, ranges: u32) -> Outcome {
+        let settings = rows::settings(self.state);
+        if settings.ranges == 0 {
+            rows::put(
+                self.state,
+                rows::single(Table::Settings),
+                &Settings { ranges, ..settings },
+            );
+        }
+        Ok(Answer::Done)
+    }
+}

@@ -1,0 +1,105 @@
+//! Builds the cluster's state from the meta group's records and from the usage that the nodes report.
+
+use crate::picture::{Health, NO_ANSWER, Node, Picture, Range};
+use crate::usage::{Usage, Usual};
+use flotilla_meta::{KnownRange, Placement};
+use multiraft::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+/// The picture of these nodes, and of what the meta group says. How much ranges are used is not in it yet.
+pub fn compose(
+    nodes: BTreeMap<u64, Node>,
+    meta: Option<&KnownRange>,
+    map: &[KnownRange],
+    placement: Placement,
+) -> Picture {
+    let known = meta.into_iter().chain(map);
+    let mut ranges: BTreeMap<u64, Range> = known
+        .map(|known| (known.range.group.0, range_of(known)))
+        .collect();
+    for pair in map.windows(2) {
+        if pair[0].range.end.as_ref() == Some(&pair[1].range.start)
+            && let Some(left) = ranges.get_mut(&pair[0].range.group.0)
+        {
+            left.next = Some(pair[1].range.group.0);
+        }
+    }
+    Picture {
+        hold: hold(&nodes, &ranges),
+        nodes,
+        ranges,
+        running: placement.running,
+        settings: placement.settings,
+        ..Picture::default()
+    }
+}
+
+fn range_of(known: &KnownRange) -> Range {
+    let mut homes: Vec<u64> = known.range.replicas.values().map(|node| node.0).collect();
+    homes.sort_unstable();
+    Range {
+        generation: known.range.generation,
+        homes,
+        leader: Some(known.leader.0).filter(|leader| *leader > 0),
+        ..Range::default()
+    }
+}
+
+/// Why nothing may be moved: who hears only a few nodes may be the one who is cut off, or has just begun. Nodes that are gone and
+/// have no replica do not count: over the years they would become the most.
+pub(crate) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -> String {
+    let homes: BTreeSet<&u64> = ranges.values().flat_map(|range| &range.homes).collect();
+    let serving = nodes.iter().filter(|(_, node)| node.state.serves());
+    let serving = serving.filter(|(id, node)| node.health == Health::Live || homes.contains(id));
+    let (live, all) = serving.fold((0, 0), |(live, all), (_, node)| {
+        (live + usize::from(node.health == Health::Live), all + 1)
+    });
+    match live * 2 > all {
+        true => String::new(),
+        false => format!("only {live} of {all} nodes were heard lately, and most must be"),
+    }
+}
+
+/// Adds what the nodes tell.
+pub fn add_usage(
+    picture: &mut Picture,
+    usual: &mut BTreeMap<u64, Usual>,
+    told: Vec<(NodeId, Usage)>,
+    now: Instant,
+) {
+    for (node, usage) in told {
+        picture.held.insert(node.0, usage.replicas);
+        for used in usage.led {
+            usual.entry(used.range).or_default().follow(used, now);
+        }
+        for id in usage.barred {
+            picture
+                .ranges
+                .entry(id)
+                .and_modify(|range| range.barred.push(node.0));
+        }
+        for (id, moves) in usage.moves {
+            picture.ranges.entry(id).and_modify(|range| range.moves += moves);
+        }
+    }
+    usual.retain(|id, _| picture.ranges.contains_key(id));
+    for (id, range) in &mut picture.ranges {
+        if let Some(Usual { used, .. }) = usual.get(id) {
+            (range.bytes, range.requests) = (used.bytes, used.requests);
+            range.learners.clone_from(&used.learners);
+        }
+        range.learners.retain(|home| range.homes.contains(home));
+        range.barred.retain(|home| range.homes.contains(home));
+    }
+}
+
+/// Marks linked nodes that did not report their usage, so that they get no leaders or replicas. A node that
+/// was just killed leads nothing, and would otherwise be the first choice.
+pub fn mark_unresponsive(picture: &mut Picture) {
+    for (id, node) in &mut picture.nodes {
+        if node.health == Health::Live && node.unfit.is_empty() && !picture.held.contains_key(id) {
+            node.unfit = NO_ANSWER.to_owned();
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! What would come of a picture if nothing else happened: plan after plan, each taken as done.
+
+use crate::board::change;
+use crate::picture::{Picture, Range};
+use crate::plan::{Blocked, plan};
+use flotilla_meta::{OperationKind, Planned};
+
+/// Steps in the order in which they would be begun, at most so many; how it would be after them; and what could not be done.
+///
+/// Replicas that ranges merely lack are not among them: leaders of ranges add those by themselves.
+pub fn forecast(picture: &Picture, most: usize) -> (Vec<Planned>, Picture, Vec<Blocked>) {
+    let mut then = picture.clone();
+    for operation in std::mem::take(&mut then.running) {
+        done(&mut then, &operation.planned, false);
+    }
+    let mut steps = Vec::new();
+    loop {
+        let next = plan(&then);
+        if next.steps.is_empty() || steps.len() >= most {
+            return (steps, then, next.blocked);
+        }
+        let left = most - steps.len();
+        for (at, step) in next.steps.into_iter().enumerate().take(left) {
+            done(&mut then, &step, at >= next.repairs);
+            steps.push(step);
+        }
+    }
+}
+
+/// The operation was carried out.
+fn done(picture: &mut Picture, step: &Planned, balances: bool) {
+    let Some(range) = picture.ranges.get_mut(&step.group.0) else {
+        return;
+    };
+    let (comes, goes) = step.kind.changes(step.node);
+    let (comes, goes) = (comes.map(|node| node.0), goes.map(|node| node.0));
+    let leads = (step.kind == OperationKind::TransferLeader).then_some(step.node.0);
+    let Range { homes, leader, .. } = range;
+    change(homes, leader, (comes, goes), leads);
+    range.homes.sort_unstable();
+    range.barred.retain(|home| range.homes.contains(home));
+    // A learner votes in the place of a voter that goes.
+    if comes.is_none() && goes.is_some_and(|node| !range.learners.contains(&node)) {
+        range.learners.pop();
+    }
+    range.learners.retain(|home| range.homes.contains(home));
+    range.generation += u64::from(leads.is_none());
+    range.moves += u32::from(balances && leads.is_none());
+}

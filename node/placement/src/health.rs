@@ -1,0 +1,25 @@
+//! The verdict on the health of the cluster.
+//!
+//! [`judge`] turns the [`Facts`] of a survey (`admin/survey.rs`) into a [`Verdict`]. `status`, `node stats`, `node safe-to-stop`, the safety
+//! checks of orders, `range explain`, `/readyz`, the page and the metrics all read that verdict. Nothing here repairs anything.
+
+mod facts;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod progress;
+#[cfg(test)]
+mod properties;
+mod range;
+pub mod readiness;
+#[cfg(test)]
+mod scenarios;
+mod verdict;
+
+pub use facts::{
+    Facts, Impairment, LedRanges, NodeFacts, NodeReport, RangeHomes, ReplicaState, Replicas, Response,
+};
+pub use facts::{impairment, zone_of};
+pub use progress::Progress;
+pub use range::{RangeHealth, Service};
+pub use verdict::{Counts, TROUBLES};
+pub use verdict::{Verdict, judge};

@@ -1,0 +1,254 @@
+//! The input of [`judge`](super::judge): the members of the cluster, its ranges, and what each node reports about itself.
+//!
+//! These types travel as JSON between nodes and to the command line, so fields may be added. Ranges with equal replicas share one entry,
+//! which keeps a report small and the verdict cheap with thousands of ranges.
+
+use flotilla_meta::fault::{self, Fault};
+use flotilla_meta::{NodeState, Settings};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The ID of the meta group.
+pub(crate) const META: u64 = multiraft::GroupId::META.0;
+
+/// The results of one survey of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Facts {
+    /// The node that asked the others.
+    pub observer: u64,
+    /// All nodes by ID, including those that have left.
+    pub nodes: BTreeMap<u64, NodeFacts>,
+    /// The ranges that are known to exist, including the meta group. A leader's report overrides the nodes that are listed here.
+    pub ranges: Vec<RangeHomes>,
+    /// The number of replicas that the placement rules ask for.
+    pub replicas: u8,
+    /// Whether balancing is paused.
+    pub is_paused: bool,
+    /// Whether the meta group confirmed the states of the nodes and the rules. If not, a drain may have been missed.
+    pub is_confirmed: bool,
+}
+
+/// Ranges whose replicas are on the same nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RangeHomes {
+    /// The nodes that have a replica, whether it votes or not.
+    pub homes: BTreeSet<u64>,
+    /// The IDs of the ranges.
+    pub ids: Vec<u64>,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NodeFacts {
+    /// Its membership state.
+    pub state: NodeState,
+    /// Its failure domain: the value of the first label by which replicas are spread.
+    pub zone: Option<String>,
+    /// The address of its HTTP port; empty if that is not known.
+    pub http: String,
+    /// Whether it joined a few seconds ago, so that its links may not be up yet.
+    pub is_new: bool,
+    /// The seconds until the replicas of an unreachable node are replaced. With 0, the node counts as lost.
+    pub replaced_in_seconds: Option<u64>,
+    /// The seconds that are left of an announced maintenance window.
+    pub maintenance_seconds: Option<u64>,
+    /// Its response to the survey.
+    pub response: Response,
+}
+
+impl Default for NodeFacts {
+    fn default() -> NodeFacts {
+        NodeFacts {
+            state: NodeState::Joined,
+            zone: None,
+            http: String::new(),
+            is_new: false,
+            replaced_in_seconds: None,
+            maintenance_seconds: None,
+            response: Response::Unreachable,
+        }
+    }
+}
+
+/// A node's response to a survey.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Response {
+    /// The node answered.
+    Report(NodeReport),
+    /// The observer has no link to the node.
+    Unreachable,
+    /// The link is up, but the node did not answer in time.
+    NoAnswer,
+}
+
+/// The state of one node, and of the ranges that it leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NodeReport {
+    /// The nodes that answered a call from this node just now. A call needs both directions, so a one-way cut shows here too.
+    pub links: BTreeSet<u64>,
+    /// Set if the observer runs an older version, and only knows that this node misses replicas which other nodes do not miss.
+    pub misses_nodes: bool,
+    /// The condition that keeps other nodes from relying on this node, if there is one.
+    pub impairment: Option<Impairment>,
+    /// Set if files of the node were deleted or moved. Its data may be gone once it stops.
+    pub has_lost_files: bool,
+    /// The ranges whose replica on this node is barred.
+    pub barred: BTreeSet<u64>,
+    /// The ranges that this node leads.
+    pub led: Vec<LedRanges>,
+    /// The ranges led here that are frozen for a merge, and for how many seconds.
+    pub frozen: BTreeMap<u64, u64>,
+    /// The ranges led here whose clock is far from the nodes' clocks.
+    pub wrong_clocks: BTreeSet<u64>,
+}
+
+/// A condition under which a node still votes, but may accept no more writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Impairment {
+    /// Its disk is nearly full.
+    FullDisk,
+    /// Its log writes do not finish, or its store is full and no checkpoint finishes. Idle ranges do not notice that.
+    StuckDisk,
+    /// Its log writes take so long that clients would time out if a range depended on it.
+    SlowDisk,
+    /// Its process is about to exit.
+    Stopping,
+    /// A worker did not respond, so the report may lack ranges that the node leads.
+    #[serde(other)]
+    Stalled,
+}
+
+/// Ranges that one node leads, and whose replicas are in the same state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LedRanges {
+    /// The replicas of each of these ranges.
+    pub replicas: Replicas,
+    /// The ID and the leader's term of each range.
+    pub ranges: Vec<(u64, u64)>,
+}
+
+/// The replicas of a range by node, as its leader sees them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replicas {
+    /// The voters. In a joint membership, these are the incoming voters.
+    pub voters: BTreeSet<u64>,
+    /// The outgoing voters of a joint membership, of which a majority is needed too.
+    pub outgoing: BTreeSet<u64>,
+    /// The replicas that do not vote.
+    pub learners: BTreeSet<u64>,
+    /// The replicas that are not [`ReplicaState::Current`].
+    pub behind: BTreeMap<u64, ReplicaState>,
+}
+
+/// The state of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaState {
+    /// It has stored the leader's log, or does so within a second.
+    Current,
+    /// Its leader runs a version that does not report on followers at all.
+    Unreported,
+    /// It lacks entries.
+    Lagging,
+    /// It waits for a snapshot.
+    Snapshot,
+    /// It does not answer its leader, although its node does.
+    Silent,
+    /// Its node runs, but has no working link to the leader's node.
+    CutOff,
+    /// An audit has barred it.
+    Barred,
+    /// Its node did not answer.
+    Down,
+    /// Its state is not known.
+    #[serde(other)]
+    Unconfirmed,
+}
+
+impl Facts {
+    /// Returns the report of `node`, if it answered.
+    pub fn report(&self, node: u64) -> Option<&NodeReport> {
+        match &self.nodes.get(&node)?.response {
+            Response::Report(report) => Some(report),
+            Response::Unreachable | Response::NoAnswer => None,
+        }
+    }
+
+    /// Returns the reports of all members that answered.
+    pub(super) fn reports(&self) -> impl Iterator<Item = (u64, &NodeReport)> {
+        self.members().filter_map(|(id, _)| Some((id, self.report(id)?)))
+    }
+
+    /// Returns the nodes that have not left.
+    pub fn members(&self) -> impl Iterator<Item = (u64, &NodeFacts)> {
+        let nodes = self.nodes.iter().map(|(id, node)| (*id, node));
+        nodes.filter(|(_, node)| node.state != NodeState::Left)
+    }
+
+    /// Returns `true` if both nodes answered, and each of them reaches the other.
+    pub(super) fn are_linked(&self, one: u64, other: u64) -> bool {
+        let reaches = |from, to| {
+            self.report(from)
+                .is_some_and(|report| from == to || report.links.contains(&to))
+        };
+        reaches(one, other) && reaches(other, one)
+    }
+
+    /// Returns `true` if `node` did not answer the observer, although another node reaches it.
+    pub(super) fn is_hidden(&self, node: u64) -> bool {
+        self.report(node).is_none() && self.reports().any(|(_, report)| report.links.contains(&node))
+    }
+}
+
+impl RangeHomes {
+    /// Groups ranges by the nodes that have their replicas.
+    pub fn group(ranges: impl IntoIterator<Item = (u64, BTreeSet<u64>)>) -> Vec<RangeHomes> {
+        let groups = group_by(ranges).into_iter();
+        groups.map(|(homes, ids)| RangeHomes { homes, ids }).collect()
+    }
+}
+
+impl LedRanges {
+    /// Groups ranges, each given as its ID and term, by the state of their replicas.
+    pub fn group(ranges: impl IntoIterator<Item = ((u64, u64), Replicas)>) -> Vec<LedRanges> {
+        let groups = group_by(ranges).into_iter();
+        groups
+            .map(|(replicas, ranges)| LedRanges { replicas, ranges })
+            .collect()
+    }
+}
+
+/// Returns the failure domain of a node with these labels.
+pub fn zone_of(labels: &BTreeMap<String, String>, settings: &Settings) -> Option<String> {
+    let label = settings.spread.first().map_or("zone", String::as_str);
+    labels.get(label).cloned()
+}
+
+pub(super) fn group_by<T, K: Ord>(items: impl IntoIterator<Item = (T, K)>) -> BTreeMap<K, Vec<T>> {
+    let mut groups: BTreeMap<K, Vec<T>> = BTreeMap::new();
+    for (item, key) in items {
+        groups.entry(key).or_default().push(item);
+    }
+    groups
+}
+
+/// Returns the impairment that is among a node's faults, given in the words of [`fault::described`].
+pub fn impairment(unfit: &str) -> Option<Impairment> {
+    let known = [
+        (Fault::FullDisk, Impairment::FullDisk),
+        (Fault::Stopping, Impairment::Stopping),
+        (Fault::Backlog, Impairment::StuckDisk),
+    ];
+    let mut found = known
+        .into_iter()
+        .filter(|(fault, _)| fault::parse(unfit).any(|present| present == *fault));
+    found.next().map(|(_, impairment)| impairment)
+}

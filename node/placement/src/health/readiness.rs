@@ -1,0 +1,119 @@
+//! Derives from the verdict whether the observer should receive clients.
+//!
+//! A node is not ready if clients are better off with another node. A range that is down for everybody is no reason, because every node
+//! would then leave the load balancer and the remaining ranges would become unavailable too.
+
+use super::facts::{Impairment, META, ReplicaState};
+use super::range::{RangeHealth, Service};
+use super::verdict::Verdict;
+use crate::words::named;
+use flotilla_meta::NodeState;
+
+/// The share of ranges, in percent, that a ready node may be unable to serve.
+const UNSERVED_PERCENT: usize = 5;
+
+/// The stage of a node's start. The conditions for readiness are stricter at first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The first seconds, in which other nodes may still be starting. The node waits for nearly all ranges.
+    Connecting,
+    /// The node has not been ready yet. It waits for the ranges that can elect a leader.
+    Starting,
+    /// The node has been ready. Elections and replicas that fall behind no longer count against it.
+    Running,
+}
+
+/// The results of the checks of `/readyz` that follow from the verdict.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Readiness {
+    /// The node is a member of the cluster.
+    pub member: Result<(), String>,
+    /// The node reaches the leaders of the ranges.
+    pub leaders: Result<(), String>,
+    /// The node's voting replicas have caught up since it started.
+    pub caught_up: Result<(), String>,
+}
+
+impl Readiness {
+    pub fn of(verdict: &Verdict, stage: Stage) -> Readiness {
+        let observer = verdict.facts.observer;
+        let has_left = verdict
+            .facts
+            .nodes
+            .get(&observer)
+            .is_some_and(|node| node.state == NodeState::Left);
+        // A node with a full disk cannot catch up until an operator acts, but it forwards requests as well as any other.
+        let is_full = verdict
+            .facts
+            .report(observer)
+            .is_some_and(|it| it.impairment == Some(Impairment::FullDisk));
+        // While the links come up, a leader that has not seen this node yet says nothing about its progress.
+        let is_unseen = |range: &RangeHealth| match range.states.get(&observer) {
+            Some(state) => *state == ReplicaState::CutOff || range.service == Service::Unknown,
+            None => false,
+        };
+        let behind = verdict.ids(|range| {
+            range.is_catching_up(observer)
+                || (stage == Stage::Connecting && range.votes(observer) && is_unseen(range))
+        });
+        Readiness {
+            member: match has_left {
+                true => Err("this node has left the cluster".to_owned()),
+                false => Ok(()),
+            },
+            leaders: leaders(verdict, stage),
+            caught_up: match behind.is_empty() || is_full || stage == Stage::Running {
+                true => Ok(()),
+                false => Err(format!(
+                    "this node has not caught up with {}",
+                    named("range", &behind)
+                )),
+            },
+        }
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.member.is_ok() && self.leaders.is_ok() && self.caught_up.is_ok()
+    }
+}
+
+fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
+    // The verdict also has the ranges that other nodes report, but only the node's own route table routes requests.
+    let mut routed = verdict.facts.ranges.iter().flat_map(|homes| &homes.ids);
+    if routed.all(|id| *id == META) {
+        return Err("no range is known yet".to_owned());
+    }
+    let count = |wanted: &dyn Fn(&RangeHealth) -> bool| {
+        let ranges = verdict.ranges.iter().filter(|range| wanted(range));
+        ranges.map(|range| range.ids.len()).sum::<usize>()
+    };
+    let answered = |node: &u64| verdict.facts.report(*node).is_some();
+    let all = count(&|_| true);
+    let unserved = count(&|range| !range.has_leader());
+    // If replicas are down, the others may be learners that never elect a leader.
+    let is_complete = |range: &RangeHealth| range.states.keys().all(answered);
+    let electing = count(&|range| range.service == Service::NoLeader && is_complete(range));
+    let lost = count(&|range| range.service == Service::NoMajority);
+    // A request can be relayed by any replica that this node reaches.
+    let out_of_reach =
+        count(&|range| range.service == Service::Unknown && !range.states.keys().any(answered));
+    // A node that reaches fewer than half of the nodes may be the one that is cut off.
+    let has_replica = |node: &u64| verdict.ranges.iter().any(|range| range.states.contains_key(node));
+    let missing = verdict
+        .facts
+        .members()
+        .filter(|(id, _)| !answered(id) && has_replica(id));
+    let is_isolated = missing.count() > verdict.live_nodes().0 || lost == all;
+    let held_against = match stage {
+        Stage::Connecting => unserved,
+        _ if is_isolated => out_of_reach + lost,
+        Stage::Starting => out_of_reach + electing,
+        Stage::Running => out_of_reach,
+    };
+    match held_against * 100 <= all * UNSERVED_PERCENT {
+        true => Ok(()),
+        false => Err(format!(
+            "{unserved} of {all} groups have no leader that this node reaches"
+        )),
+    }
+}

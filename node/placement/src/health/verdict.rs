@@ -1,0 +1,278 @@
+//! The one function that decides how healthy the cluster is. It is pure, and everything that shows health reads its result.
+//!
+//! Only positive evidence counts. A replica is relied on if its leader has just confirmed its progress, its node has just answered, and the
+//! two nodes have just completed calls in both directions. So missing information can only make the verdict worse.
+
+mod summary;
+
+use super::facts::{Facts, META, RangeHomes, Replicas, group_by};
+use super::range::{RangeHealth, Service};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A range that is frozen for this many seconds is a problem. An ordinary merge takes less.
+pub(super) const FROZEN_SECONDS: u64 = flotilla_meta::limits::LONG_FREEZE.as_secs();
+
+/// The names of the conditions of a range, as labels of a metric and on the page, in the order of [`Verdict::troubles`].
+pub const TROUBLES: [&str; 8] = [
+    "no_leader",
+    "no_majority",
+    "short",
+    "at_risk",
+    "lagging",
+    "frozen",
+    "wrong_clock",
+    "unknown",
+];
+
+/// The health of the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Verdict {
+    /// The facts that were judged.
+    pub facts: Facts,
+    /// The reasons why the cluster is not healthy, the worst first.
+    pub problems: Vec<String>,
+    /// Conditions that an operator has ordered or that pass by themselves, such as a drain or a join.
+    pub notes: Vec<String>,
+    /// The health of all ranges, including the meta group.
+    pub ranges: Vec<RangeHealth>,
+    /// For each zone, the ranges that would not serve without its nodes. Empty if no node has a zone.
+    pub zones: BTreeMap<String, Vec<u64>>,
+    /// The ranges that have been frozen for too long.
+    pub frozen: BTreeSet<u64>,
+    /// The ranges whose clock is wrong.
+    pub wrong_clocks: BTreeSet<u64>,
+    /// The position of each range in `ranges`.
+    index: BTreeMap<u64, usize>,
+}
+
+/// The number of ranges in each condition, without the meta group. Sent as JSON, so fields may be added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Counts {
+    pub total: u64,
+    pub no_leader: u64,
+    pub(crate) no_majority: u64,
+    pub short: u64,
+    pub(crate) at_risk: u64,
+    pub(crate) lagging: u64,
+    pub(crate) frozen: u64,
+    pub(crate) wrong_clock: u64,
+    pub unknown: u64,
+}
+
+/// The best information about a range.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Source<'a> {
+    /// No node reports that it leads the range, whose replicas are on these nodes.
+    Listed(&'a BTreeSet<u64>),
+    /// The report of this leader.
+    Leader(u64, &'a Replicas),
+}
+
+/// Judges the health of the cluster.
+pub fn judge(facts: Facts) -> Verdict {
+    let sources = sources(&facts);
+    let barred = |id: u64| {
+        let barring = facts.reports().filter(|(_, report)| report.barred.contains(&id));
+        barring.map(|(node, _)| node).collect::<BTreeSet<u64>>()
+    };
+    let any_barred: BTreeSet<u64> = facts.reports().flat_map(|(_, it)| &it.barred).copied().collect();
+    let keyed = sources.iter().map(|(id, source)| {
+        let barred = any_barred.contains(id).then(|| barred(*id));
+        (*id, (*source, barred.unwrap_or_default()))
+    });
+    let mut verdict = Verdict::default();
+    for ((source, barred), ids) in group_by(keyed) {
+        let mut range = match source {
+            Source::Listed(homes) => RangeHealth::leaderless(&facts, homes, &barred),
+            Source::Leader(leader, replicas) => RangeHealth::led(&facts, leader, replicas, &barred),
+        };
+        verdict
+            .index
+            .extend(ids.iter().map(|id| (*id, verdict.ranges.len())));
+        range.ids = ids;
+        verdict.ranges.push(range);
+    }
+    for (_, report) in facts.reports() {
+        let frozen = report
+            .frozen
+            .iter()
+            .filter(|(_, seconds)| **seconds >= FROZEN_SECONDS);
+        verdict.frozen.extend(frozen.map(|(id, _)| *id));
+        verdict.wrong_clocks.extend(&report.wrong_clocks);
+    }
+    verdict.frozen.retain(|id| sources.contains_key(id));
+    verdict.wrong_clocks.retain(|id| sources.contains_key(id));
+    verdict.facts = facts;
+    verdict.zones = verdict.weigh_zones();
+    verdict.problems = summary::problems(&verdict);
+    verdict.notes = summary::notes(&verdict);
+    verdict
+}
+
+/// Returns the source for each range. Of two nodes that claim to lead a range, the one with the higher term does.
+fn sources(facts: &Facts) -> BTreeMap<u64, Source<'_>> {
+    let mut sources = BTreeMap::new();
+    for RangeHomes { homes, ids } in &facts.ranges {
+        sources.extend(ids.iter().map(|id| (*id, Source::Listed(homes))));
+    }
+    let mut terms = BTreeMap::new();
+    for (node, report) in facts.reports() {
+        for led in &report.led {
+            for (id, term) in &led.ranges {
+                // A range that was merged away stays frozen, and keeps a leader until its replicas are deleted.
+                let is_merged = report.frozen.contains_key(id) && !sources.contains_key(id);
+                if !is_merged && terms.get(id).is_none_or(|known| known < term) {
+                    terms.insert(*id, *term);
+                    sources.insert(*id, Source::Leader(node, &led.replicas));
+                }
+            }
+        }
+    }
+    sources
+}
+
+impl Verdict {
+    /// Returns `true` if nothing is wrong and nothing is unknown.
+    pub fn is_healthy(&self) -> bool {
+        self.problems.is_empty()
+    }
+
+    /// Returns `true` if every range serves now, and is certain to serve without `node`.
+    pub fn may_stop(&self, node: u64) -> bool {
+        self.is_serving() && !self.has_lost_files(node) && self.ranges_needing(node).is_empty()
+    }
+
+    /// Returns the reasons why `node` must not stop. The list is empty exactly if [`Verdict::may_stop`] holds.
+    pub fn stop_blockers(&self, node: u64) -> Vec<String> {
+        summary::stop_blockers(self, node)
+    }
+
+    /// Returns the ranges with a replica on `node` that are not certain to serve without it.
+    pub fn ranges_needing(&self, node: u64) -> Vec<u64> {
+        self.ids(|range| range.needed.contains(&node))
+    }
+
+    /// Returns the health of one range.
+    pub fn range(&self, id: u64) -> Option<&RangeHealth> {
+        self.index.get(&id).map(|at| &self.ranges[*at])
+    }
+
+    /// Returns the number of arbitrary nodes that may stop at the same time.
+    pub fn spare(&self) -> usize {
+        let has_lost_files = self.facts.reports().any(|(_, report)| report.has_lost_files);
+        if !self.is_serving() || has_lost_files {
+            return 0;
+        }
+        // Replicas beyond the number that the rules ask for are about to be removed.
+        let lasting = usize::from(self.facts.replicas.saturating_sub(1) / 2).max(1);
+        let each = self.ranges.iter().map(|range| range.spare);
+        each.fold(lasting, usize::min)
+    }
+
+    /// Returns `true` if the facts are complete, and every range is known to serve.
+    pub(super) fn is_serving(&self) -> bool {
+        let all_serve = self.ranges.iter().all(|range| range.service == Service::Serving);
+        self.facts.is_confirmed && self.has_ranges() && all_serve && self.frozen.is_empty()
+    }
+
+    /// Returns `true` if any range besides the meta group is known.
+    pub(super) fn has_ranges(&self) -> bool {
+        self.index.keys().any(|id| *id != META)
+    }
+
+    pub(super) fn has_lost_files(&self, node: u64) -> bool {
+        self.facts
+            .report(node)
+            .is_some_and(|report| report.has_lost_files)
+    }
+
+    /// Returns the sorted IDs of the ranges for which `wanted` holds.
+    pub(super) fn ids(&self, wanted: impl Fn(&RangeHealth) -> bool) -> Vec<u64> {
+        let ranges = self.ranges.iter().filter(|range| wanted(range));
+        let mut ids: Vec<u64> = ranges.flat_map(|range| &range.ids).copied().collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Returns `true` if the ranges have fewer replicas than they should. A cluster that never had enough nodes for the rule is not short.
+    /// Nodes that have left count, so a cluster that was recovered from one node is short until it has grown again.
+    pub(super) fn is_short(&self, range: &RangeHealth) -> bool {
+        let wanted = usize::from(self.facts.replicas).min(self.facts.nodes.len());
+        range.available < wanted && range.service != Service::Unknown
+    }
+
+    /// Returns which of [`TROUBLES`] a range has.
+    pub fn troubles(&self, id: u64) -> [bool; TROUBLES.len()] {
+        let Some(range) = self.range(id) else {
+            return [false; TROUBLES.len()];
+        };
+        let is_lost = range.service == Service::NoMajority;
+        [
+            is_lost || range.service == Service::NoLeader,
+            is_lost,
+            self.is_short(range),
+            range.has_leader() && range.spare == 0,
+            range.states.keys().any(|node| range.is_catching_up(*node)),
+            self.frozen.contains(&id),
+            self.wrong_clocks.contains(&id),
+            range.service == Service::Unknown,
+        ]
+    }
+
+    /// Returns the number of ranges with each of [`TROUBLES`], without the meta group.
+    pub fn trouble_counts(&self) -> [u64; TROUBLES.len()] {
+        let mut counts = [0; TROUBLES.len()];
+        for id in self.index.keys().filter(|id| **id != META) {
+            let each = counts.iter_mut().zip(self.troubles(*id));
+            each.for_each(|(count, has)| *count += u64::from(has));
+        }
+        counts
+    }
+
+    pub fn counts(&self) -> Counts {
+        let [
+            no_leader,
+            no_majority,
+            short,
+            at_risk,
+            lagging,
+            frozen,
+            wrong_clock,
+            unknown,
+        ] = self.trouble_counts();
+        Counts {
+            total: self.index.keys().filter(|id| **id != META).count() as u64,
+            no_leader,
+            no_majority,
+            short,
+            at_risk,
+            lagging,
+            frozen,
+            wrong_clock,
+            unknown,
+        }
+    }
+
+    /// Returns the node that leads a range with a majority.
+    pub fn leader(&self, id: u64) -> Option<u64> {
+        self.range(id).filter(|range| range.has_leader())?.leader
+    }
+
+    /// Returns the number of members that answered, and the number of all members.
+    pub fn live_nodes(&self) -> (usize, usize) {
+        (self.facts.reports().count(), self.facts.members().count())
+    }
+
+    fn weigh_zones(&self) -> BTreeMap<String, Vec<u64>> {
+        let members = self.facts.members();
+        let zones = group_by(members.filter_map(|(id, node)| Some((id, node.zone.clone()?))));
+        let lost_without =
+            |nodes: Vec<u64>| self.ids(|range| !range.survives(&self.facts, |node| nodes.contains(&node)));
+        zones
+            .into_iter()
+            .map(|(zone, nodes)| (zone, lost_without(nodes)))
+            .collect()
+    }
+}

@@ -1,0 +1,394 @@
+//! Puts a verdict into words: its problems, its notes, the lines `replicas` and `zones` of `flotilla status`, and the reasons why a node
+//! must not stop.
+
+use super::{FROZEN_SECONDS, Verdict};
+use crate::health::facts::{Impairment, META, NodeFacts, NodeReport, ReplicaState, Response};
+use crate::health::range::{RangeHealth, Service};
+use crate::words::{counted, named};
+use flotilla_meta::NodeState;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of cut links that are named one by one.
+const CUTS_NAMED: usize = 8;
+const UNCONFIRMED: &str = "the meta group has not confirmed the states of the nodes";
+const NO_RANGES: &str = "no range is known yet";
+
+/// Returns everything that makes the cluster unhealthy, the worst first.
+pub(crate) fn problems(verdict: &Verdict) -> Vec<String> {
+    let mut problems = range_problems(verdict);
+    problems.extend(isolation(verdict));
+    let settled = || {
+        verdict
+            .facts
+            .members()
+            .filter(|(id, _)| !is_joining(verdict, *id))
+    };
+    for (id, node) in settled() {
+        match &node.response {
+            Response::Report(report) => problems.extend(node_problems(verdict, id, report)),
+            _ if verdict.facts.is_hidden(id) => problems.push(format!(
+                "node {id} cannot be reached from node {}, although other nodes reach it",
+                verdict.facts.observer
+            )),
+            Response::Unreachable => problems.push(format!("node {id} cannot be reached")),
+            Response::NoAnswer => problems.push(format!("node {id} does not answer")),
+        }
+    }
+    let cuts = verdict.cut_links();
+    let cut = |(one, other): &(u64, u64)| format!("nodes {one} and {other} cannot reach each other");
+    problems.extend(cuts.iter().take(CUTS_NAMED).map(cut));
+    if let more @ 1.. = cuts.len().saturating_sub(CUTS_NAMED) {
+        problems.push(format!(
+            "the links between {} of nodes are cut too",
+            counted(more, "more pair")
+        ));
+    }
+    if !verdict.facts.is_confirmed && problems.is_empty() {
+        problems.push(UNCONFIRMED.to_owned());
+    }
+    problems
+}
+
+fn range_problems(verdict: &Verdict) -> Vec<String> {
+    let counts = verdict.counts();
+    let some =
+        |count: u64, what: &str| (count > 0).then(|| format!("{what} in {count} of {} ranges", counts.total));
+    let listed = |ids: &BTreeSet<u64>, what: String| {
+        let ids: Vec<u64> = ids.iter().copied().collect();
+        (!ids.is_empty()).then(|| format!("{}: {what}", named("range", &ids)))
+    };
+    let meta = verdict.range(META).and_then(|meta| match meta.service {
+        Service::NoLeader | Service::NoMajority => {
+            Some("no leader in the meta group: nothing is moved or replaced")
+        }
+        Service::Unknown => Some("the state of the meta group is not known"),
+        _ if verdict.is_short(meta) && counts.short == 0 => Some("too few replicas in the meta group"),
+        _ => None,
+    });
+    let frozen = format!(
+        "frozen by a merge for {FROZEN_SECONDS} s or more, and serving no keys (`flotilla range show`)"
+    );
+    let wrong_clock =
+        "the range's clock is wrong, so keys expire at the wrong time (`flotilla range repair-clock`)";
+    let problems = [
+        (!verdict.has_ranges()).then(|| NO_RANGES.to_owned()),
+        some(counts.no_majority, "no majority"),
+        some(counts.no_leader, "no leader"),
+        listed(&verdict.frozen, frozen),
+        meta.map(str::to_owned),
+        listed(&verdict.wrong_clocks, wrong_clock.to_owned()),
+        some(counts.unknown, "the state is not known"),
+        some(counts.short, "too few replicas"),
+    ];
+    problems.into_iter().flatten().collect()
+}
+
+/// Returns a caveat if the observer cannot distinguish an outage of the cluster from its own isolation.
+fn isolation(verdict: &Verdict) -> Option<String> {
+    let ((reached, members), observer) = (verdict.live_nodes(), verdict.facts.observer);
+    (2 * reached <= members && verdict.counts().no_majority > 0).then(|| {
+        format!(
+            "node {observer} reaches only {reached} of {members} nodes, including itself, so it may be the one that is cut off: \
+             ask another node before you act"
+        )
+    })
+}
+
+fn node_problems(verdict: &Verdict, id: u64, report: &NodeReport) -> Vec<String> {
+    let is_barred = |range: &RangeHealth| range.states.get(&id) == Some(&ReplicaState::Barred);
+    let barred = verdict.ids(is_barred);
+    let problems = [
+        report.has_lost_files.then(|| lost_files(id)),
+        report.impairment.map(|impairment| impaired(id, impairment)),
+        report.misses_nodes.then(|| misses_nodes(id)),
+        (!barred.is_empty()).then(|| {
+            format!(
+                "node {id} has a barred replica of {} (`flotilla range check`)",
+                named("range", &barred)
+            )
+        }),
+    ];
+    let behind = [
+        (ReplicaState::Snapshot, "waits for a snapshot of"),
+        (ReplicaState::Lagging, "is catching up with"),
+        (ReplicaState::Silent, "does not answer the leader of"),
+        (
+            ReplicaState::Unconfirmed,
+            "is not yet known to have caught up with",
+        ),
+    ];
+    let behind = behind.into_iter().filter_map(|(state, what)| {
+        let ranges = verdict.ids(|range| range.is_catching_up(id) && range.states[&id] == state);
+        (!ranges.is_empty()).then(|| format!("node {id} {what} {}", named("range", &ranges)))
+    });
+    problems.into_iter().flatten().chain(behind).collect()
+}
+
+fn lost_files(id: u64) -> String {
+    format!("node {id} has lost files, and must not stop")
+}
+
+fn misses_nodes(id: u64) -> String {
+    format!("node {id} reports missing or lagging replicas that other nodes do not see")
+}
+
+fn impaired(id: u64, impairment: Impairment) -> String {
+    match impairment {
+        Impairment::FullDisk => format!("node {id} is short of disk space"),
+        Impairment::StuckDisk => format!("node {id} has a disk that does not finish its writes"),
+        Impairment::SlowDisk => format!("node {id} has a disk that is too slow to be relied on"),
+        Impairment::Stopping => format!("node {id} is stopping"),
+        Impairment::Stalled => format!("node {id} has a worker that does not respond"),
+    }
+}
+
+/// Returns `true` if the node has just joined and no range depends on it. Links that it still lacks are no problem then.
+fn is_joining(verdict: &Verdict, id: u64) -> bool {
+    let is_new = verdict.facts.nodes.get(&id).is_some_and(|node| node.is_new);
+    is_new && !verdict.ranges.iter().any(|range| range.votes(id))
+}
+
+/// Returns the conditions that are no problem, but that an operator should know before the next step.
+pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
+    let note = |(id, node): (u64, &NodeFacts)| match (node.state, node.maintenance_seconds) {
+        (NodeState::Draining, Some(seconds)) => Some(format!(
+            "node {id} is drained for maintenance, and is not replaced for another {seconds} s (`flotilla node undrain {id}`)"
+        )),
+        (NodeState::Draining, None) => Some(format!(
+            "node {id} is drained, so no range counts on it (`flotilla node undrain {id}`)"
+        )),
+        (NodeState::Leaving, _) => {
+            let left = verdict.ids(|range| range.states.contains_key(&id)).len();
+            Some(format!(
+                "node {id} is being decommissioned, and has {} left (`flotilla node explain {id}`)",
+                counted(left, "replica")
+            ))
+        }
+        _ => is_joining(verdict, id).then(|| format!("node {id} has just joined")),
+    };
+    let paused = "balancing is paused (`flotilla balance resume`)";
+    let paused = verdict.facts.is_paused.then(|| paused.to_owned());
+    verdict.facts.members().filter_map(note).chain(paused).collect()
+}
+
+/// See [`Verdict::stop_blockers`].
+pub(crate) fn stop_blockers(verdict: &Verdict, id: u64) -> Vec<String> {
+    let in_state = |service: Service, what: &str| {
+        let ranges = verdict.ids(|range| range.service == service);
+        (!ranges.is_empty()).then(|| format!("{what} {}", named("range", &ranges)))
+    };
+    let frozen: Vec<u64> = verdict.frozen.iter().copied().collect();
+    let needing = verdict.ids(|range| range.has_leader() && range.needed.contains(&id));
+    let causes = match verdict.unreliable_nodes(id) {
+        causes if causes.is_empty() => "there are too few replicas".to_owned(),
+        causes => causes.join(", "),
+    };
+    let blockers = [
+        (!verdict.has_ranges()).then(|| NO_RANGES.to_owned()),
+        verdict.has_lost_files(id).then(|| lost_files(id)),
+        in_state(Service::NoMajority, "there is no majority in"),
+        in_state(Service::NoLeader, "there is no leader in"),
+        in_state(Service::Unknown, "no leader has reported on"),
+        (!frozen.is_empty()).then(|| format!("a merge has frozen {}", named("range", &frozen))),
+        (!needing.is_empty()).then(|| {
+            format!(
+                "{} would have no majority without node {id} ({causes})",
+                named("range", &needing)
+            )
+        }),
+        in_state(Service::CatchingUp, "a majority has not caught up in"),
+        (!verdict.facts.is_confirmed).then(|| UNCONFIRMED.to_owned()),
+    ];
+    blockers.into_iter().flatten().collect()
+}
+
+impl Verdict {
+    /// Returns the pairs of running nodes that do not reach each other, the lower ID first.
+    ///
+    /// A node that is hidden from the observer has no report, but the reports of the others show which of them reach it. Its
+    /// link to the observer is left out, because that is a problem of its own.
+    pub(crate) fn cut_links(&self) -> Vec<(u64, u64)> {
+        let facts = &self.facts;
+        let runs = |id: &u64| facts.report(*id).is_some() || facts.is_hidden(*id);
+        let nodes = facts.members().map(|(id, _)| id).filter(runs);
+        let nodes: Vec<u64> = nodes.filter(|id| !is_joining(self, *id)).collect();
+        let misses = |from: u64, to: u64| {
+            let is_named = from == facts.observer && facts.report(to).is_none();
+            !is_named
+                && facts
+                    .report(from)
+                    .is_some_and(|report| !report.links.contains(&to))
+        };
+        let pairs = nodes
+            .iter()
+            .flat_map(|one| nodes.iter().map(|other| (*one, *other)));
+        pairs
+            .filter(|&(one, other)| one < other && (misses(one, other) || misses(other, one)))
+            .collect()
+    }
+
+    /// Explains why the ranges that need node `id` cannot count on their other voters. Empty if they just have too few.
+    pub(crate) fn unreliable_nodes(&self, id: u64) -> Vec<String> {
+        let (mut causes, cuts) = (BTreeSet::new(), self.cut_links());
+        for range in self.ranges.iter().filter(|range| range.needed.contains(&id)) {
+            let others = range
+                .states
+                .keys()
+                .filter(|node| **node != id && range.votes(**node));
+            causes.extend(others.filter_map(|node| self.unreliable(range, *node)));
+            let cuts = cuts
+                .iter()
+                .filter(|(one, other)| range.votes(*one) && range.votes(*other));
+            causes
+                .extend(cuts.map(|(one, other)| format!("nodes {one} and {other} cannot reach each other")));
+        }
+        causes.into_iter().collect()
+    }
+
+    fn unreliable(&self, range: &RangeHealth, id: u64) -> Option<String> {
+        let is_drained = self
+            .facts
+            .nodes
+            .get(&id)
+            .is_some_and(|node| node.state == NodeState::Draining);
+        let why = match (range.states[&id], self.facts.report(id)) {
+            (ReplicaState::Down, _) => "is down",
+            (_, None) => "cannot be reached from the node that was asked",
+            (ReplicaState::Barred, _) => "has a barred replica",
+            (
+                _,
+                Some(NodeReport {
+                    impairment: Some(impairment),
+                    ..
+                }),
+            ) => return Some(impaired(id, *impairment)),
+            (_, Some(report)) if report.misses_nodes => return Some(misses_nodes(id)),
+            _ if is_drained => "is draining",
+            (ReplicaState::Current | ReplicaState::CutOff, _) => return None,
+            (ReplicaState::Lagging, _) => "is catching up",
+            (ReplicaState::Snapshot, _) => "waits for a snapshot",
+            (ReplicaState::Silent, _) => "does not answer its leader",
+            (ReplicaState::Unconfirmed | ReplicaState::Unreported, _) => "is not known to have caught up",
+        };
+        Some(format!("node {id} {why}"))
+    }
+
+    /// Returns the number of ranges for each number of available replicas, without the meta group and ranges of unknown state.
+    fn replica_counts(&self) -> BTreeMap<usize, usize> {
+        let mut counts = BTreeMap::new();
+        for range in self
+            .ranges
+            .iter()
+            .filter(|range| range.service != Service::Unknown)
+        {
+            if let count @ 1.. = range.ids.iter().filter(|id| **id != META).count() {
+                *counts
+                    .entry(range.available.min(self.facts.replicas.into()))
+                    .or_default() += count;
+            }
+        }
+        counts
+    }
+
+    /// Returns the nodes that have replicas and are down.
+    pub(crate) fn nodes_down(&self) -> Vec<u64> {
+        let down = self
+            .ranges
+            .iter()
+            .flat_map(|range| range.nodes(|state| state == ReplicaState::Down));
+        down.collect::<BTreeSet<u64>>().into_iter().collect()
+    }
+
+    fn nodes_short_of_space(&self) -> Vec<u64> {
+        let full = self
+            .facts
+            .reports()
+            .filter(|(_, it)| it.impairment == Some(Impairment::FullDisk));
+        full.map(|(id, _)| id).collect()
+    }
+
+    /// Returns the line `replicas` of `flotilla status`: how many replicas are available, and which nodes may stop.
+    pub fn replicas_text(&self) -> String {
+        let counts = self.replica_counts();
+        let mut counts = counts.iter().rev();
+        let Some((most, count)) = counts.next() else {
+            return if self.has_ranges() { "not known" } else { NO_RANGES }.to_owned();
+        };
+        let mut text = format!(
+            "{} with {most} of {} replicas",
+            counted(*count, "range"),
+            self.facts.replicas
+        );
+        counts.for_each(|(replicas, count)| text.push_str(&format!(", {count} with {replicas}")));
+        if let unknown @ 1.. = self.counts().unknown {
+            text.push_str(&format!(", {unknown} not known"));
+        }
+        let (down, full) = (self.nodes_down(), self.nodes_short_of_space());
+        if !down.is_empty() {
+            let verb = if down.len() == 1 { "is" } else { "are" };
+            text.push_str(&format!("; {} {verb} down", named("node", &down)));
+        }
+        if !full.is_empty() {
+            text.push_str(&format!("; disk space is short on {}", named("node", &full)));
+        }
+        format!("{text}; {}", self.tolerance())
+    }
+
+    fn tolerance(&self) -> String {
+        let lost = self.ids(|range| range.service == Service::NoMajority);
+        let live = self.facts.reports().map(|(id, _)| id);
+        let (free, needed): (Vec<u64>, Vec<u64>) = live.partition(|id| self.may_stop(*id));
+        match self.spare() {
+            _ if !lost.is_empty() => format!("no majority in {}", named("range", &lost)),
+            0 if free.is_empty() || needed.is_empty() => "no node may stop".to_owned(),
+            0 => format!("{} must not stop", named("node", &needed)),
+            1 => "any one node may stop".to_owned(),
+            spare => format!("any {spare} nodes may stop"),
+        }
+    }
+
+    pub fn replicas_json(&self) -> Value {
+        let wanted = usize::from(self.facts.replicas);
+        json!({
+            "wanted": wanted,
+            "completeRanges": self.replica_counts().get(&wanted).copied().unwrap_or_default(),
+            "rangesWithoutMajority": self.ids(|range| range.service == Service::NoMajority),
+            "nodesThatMayStop": self.spare(),
+            "nodesDown": self.nodes_down(),
+            "nodesShortOfSpace": self.nodes_short_of_space(),
+        })
+    }
+
+    /// Returns `true` if every range is certain to serve without the nodes of `zone`.
+    pub fn tolerates_loss_of(&self, zone: &str) -> bool {
+        self.is_serving() && self.zones.get(zone).is_some_and(Vec::is_empty)
+    }
+
+    /// Returns the line `zones` of `flotilla status`, or `None` if no node has a zone.
+    pub fn zones_text(&self) -> Option<String> {
+        let critical = self.zones.iter().filter(|(_, ranges)| !ranges.is_empty());
+        let critical: Vec<String> = critical
+            .map(|(zone, ranges)| format!("the loss of zone {zone} would stop {}", named("range", ranges)))
+            .collect();
+        let unlabelled = self.facts.members().filter(|(_, node)| node.zone.is_none());
+        let unlabelled: Vec<u64> = unlabelled.map(|(id, _)| id).collect();
+        let text = match () {
+            () if self.zones.is_empty() => return None,
+            () if !self.is_serving() => {
+                "no zone may stop, because not every range is known to serve".to_owned()
+            }
+            () if critical.is_empty() => "any one zone may stop".to_owned(),
+            () => critical.join("; "),
+        };
+        Some(match unlabelled.is_empty() {
+            true => text,
+            false => format!("{text}; no zone is set on {}", named("node", &unlabelled)),
+        })
+    }
+
+    pub fn zones_json(&self) -> Value {
+        let zone = |(zone, ranges): (&String, &Vec<u64>)| json!({ "zone": zone, "mayStop": self.tolerates_loss_of(zone), "rangesNeedingIt": ranges });
+        self.zones.iter().map(zone).collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! Advice for ranges that still have a replica on a node that `flotilla debug recover` declared lost. Such a node must never be started
+//! again, so the usual advice for a node that is down would be wrong.
+
+use crate::picture::{Health, Node, Picture};
+use crate::words;
+use flotilla_meta::record;
+use std::collections::BTreeSet;
+
+impl Node {
+    /// Returns `true` if `flotilla debug recover` declared the node lost.
+    pub fn is_declared_lost(&self) -> bool {
+        record::is_declared_lost(self.state, &self.labels)
+    }
+}
+
+/// Returns the advice for ranges with replicas on these nodes, or `None` if none of the nodes was declared lost.
+pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Option<String> {
+    let (mut lost, mut down) = (BTreeSet::new(), BTreeSet::new());
+    for (id, node) in homes {
+        if node.is_declared_lost() {
+            lost.insert(id);
+        } else if node.health != Health::Live {
+            down.insert(id);
+        }
+    }
+    let first = match down.is_empty() {
+        true => String::new(),
+        false => format!("Only {} can be started again. ", words::nodes(down)),
+    };
+    (!lost.is_empty()).then(|| {
+        format!(
+            "`flotilla debug recover` declared {} lost. {first}A range with a majority gets new replicas as soon as a node is free; \
+             for a range without one, repeat the recovery",
+            words::nodes(lost)
+        )
+    })
+}
+
+/// Returns the advice for these ranges, or `usual` if none of them has a replica on a node that was declared lost.
+pub(crate) fn advice_or(picture: &Picture, ranges: &[u64], usual: &str) -> String {
+    let ranges = ranges.iter().filter_map(|id| picture.ranges.get(id));
+    let homes = ranges.flat_map(|range| &range.homes);
+    advice(homes.filter_map(|id| Some((*id, picture.nodes.get(id)?)))).unwrap_or_else(|| usual.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::orders::{Change, Order, Wish, weigh};
+    use crate::picture::{Health, Picture};
+    use crate::plan::plan;
+    use crate::testing::{cluster, put_down};
+    use flotilla_meta::NodeState;
+    use flotilla_meta::record::LOST_LABEL;
+
+    fn declare_lost(picture: &mut Picture, id: u64, health: Health) {
+        let node = picture.nodes.get_mut(&id).unwrap();
+        (node.state, node.health) = (NodeState::Leaving, health);
+        node.labels
+            .insert(LOST_LABEL.to_owned(), "debug-recover".to_owned());
+    }
+
+    #[test]
+    fn no_advice_is_to_start_or_keep_a_node_that_was_declared_lost() {
+        for health in [Health::Silent(3), Health::Dead] {
+            let mut picture = cluster(4, 3); // range 4 is on nodes 1, 2 and 3
+            declare_lost(&mut picture, 1, health);
+            picture.nodes.get_mut(&4).unwrap().state = NodeState::Draining;
+            let blocked = plan(&picture).blocked;
+            let why = &blocked.iter().find(|blocked| blocked.range == 4).unwrap().why;
+            assert!(why.ends_with(": add a node"), "{why}");
+            let hint = |picture: &Picture, order| weigh(picture, &order).unwrap_err().hint.unwrap();
+            let order = |node, wish| Order::Node { node, wish };
+            assert!(hint(&picture, order(2, Wish::Drain)).contains("declared node 1 lost"));
+            assert!(hint(&picture, order(1, Wish::Stay)).contains("unused id"));
+
+            let mut picture = cluster(7, 3); // range 5 is on nodes 1, 6 and 7
+            declare_lost(&mut picture, 1, health);
+            put_down(&mut picture, 6);
+            let blocked = plan(&picture).blocked;
+            let why = &blocked.iter().find(|blocked| blocked.range == 5).unwrap().why;
+            assert!(
+                why.contains("declared node 1 lost. Only node 6 can be started"),
+                "{why}"
+            );
+            let order = Order::Range {
+                range: 5,
+                change: Change::Add { to: None },
+                generation: None,
+            };
+            assert!(hint(&picture, order).contains("declared node 1 lost"));
+        }
+    }
+}

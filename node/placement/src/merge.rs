@@ -1,0 +1,147 @@
+//! Which neighbours become one range again: those that hold little and are hardly used, for long. A cluster keeps as many ranges as it
+//! began with, and some for each node: they are there to spread the load that comes.
+
+use crate::picture::{Picture, Range};
+use flotilla_meta::{OperationKind, Planned};
+use multiraft::{GroupId, NodeId};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Two ranges merge that hold no more together, and take no more requests per second. A range is split when it holds or takes many times as
+/// much, so none is split and merged to and fro.
+const BYTES_MAX: u64 = 16 << 20;
+const REQUESTS_MAX: u64 = 10;
+/// For so long.
+const COLD: Duration = Duration::from_secs(600);
+/// Ranges that are kept for each node.
+const PER_NODE: usize = 8;
+
+/// Since when neighbours could merge, by the left one.
+#[derive(Debug, Default)]
+pub(crate) struct Cold(BTreeMap<u64, (u64, Instant)>);
+
+impl Cold {
+    /// The next merge, if one is due. Call it with every picture.
+    pub(crate) fn next(&mut self, picture: &Picture, now: Instant) -> Option<Planned> {
+        let could: BTreeMap<u64, u64> = candidates(picture).collect();
+        self.0.retain(|left, (right, _)| could.get(left) == Some(right));
+        for (left, right) in could {
+            self.0.entry(left).or_insert((right, now));
+        }
+        let serving = picture.nodes.values().filter(|node| node.state.serves());
+        let least = (picture.settings.ranges as usize).max(PER_NODE * serving.count());
+        let is_busy = !picture.running.is_empty() || picture.settings.is_paused;
+        if is_busy || picture.settings.ranges == 0 || count(picture) <= least {
+            return None;
+        }
+        let due = self.0.iter().filter(|(_, (_, since))| now >= *since + COLD);
+        let size = |(left, (right, _)): &(&u64, &(u64, Instant))| bytes(picture, **left, *right);
+        let (&left, &(right, _)) = due.min_by_key(size)?;
+        // Each attempt holds up the keys of the right one: if this one fails, the next is not made soon.
+        self.0.insert(left, (right, now));
+        Some(merge(picture, left, right))
+    }
+}
+
+/// All ranges with keys.
+pub(crate) fn count(picture: &Picture) -> usize {
+    let ranges = picture.ranges.keys();
+    ranges.filter(|id| GroupId(**id) != GroupId::META).count()
+}
+
+fn bytes(picture: &Picture, left: u64, right: u64) -> u64 {
+    picture.ranges[&left].bytes + picture.ranges[&right].bytes
+}
+
+/// Neighbours that hold little, and are hardly used.
+fn candidates(picture: &Picture) -> impl Iterator<Item = (u64, u64)> {
+    let right_of = |range: &Range| Some((range.next?, picture.ranges.get(&range.next?)?));
+    let pairs = picture
+        .ranges
+        .iter()
+        .filter_map(move |(id, left)| Some((*id, left, right_of(left)?)));
+    pairs.filter_map(|(id, left, (next, right))| {
+        let is_small = left.bytes + right.bytes <= BYTES_MAX;
+        let is_cold = left.requests + right.requests <= REQUESTS_MAX;
+        (is_small && is_cold && left.leader.is_some() && right.leader.is_some()).then_some((id, next))
+    })
+}
+
+fn merge(picture: &Picture, left: u64, right: u64) -> Planned {
+    let range = &picture.ranges[&right];
+    let (kib, count) = (bytes(picture, left, right) >> 10, count(picture));
+    Planned {
+        kind: OperationKind::MergeRange { into: GroupId(left) },
+        group: GroupId(right),
+        generation: range.generation,
+        node: NodeId(range.leader.unwrap_or(range.homes[0])),
+        inputs: format!("ranges {left} and {right} hold {kib} KiB together; there are {count} ranges"),
+        reason: format!(
+            "neighbours that hold little and were hardly used for {} minutes",
+            COLD.as_secs() / 60
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{cluster, with_equal};
+
+    /// So many ranges in a row, all small and cold.
+    fn small(count: usize) -> Picture {
+        let mut picture = with_equal(cluster(&["a", "b", "c"]), count);
+        picture.settings.ranges = 16;
+        let last = count as u64 + 1;
+        for (id, range) in picture.ranges.range_mut(2..) {
+            (range.bytes, range.requests) = (1 << 20, 1);
+            range.next = (*id < last).then_some(*id + 1);
+        }
+        picture
+    }
+
+    #[test]
+    fn small_neighbours_merge_when_they_were_cold_for_long() {
+        let (mut cold, begun) = (Cold::default(), Instant::now());
+        let mut picture = small(30);
+        picture.ranges.get_mut(&9).expect("a range").bytes = 5;
+        assert_eq!(cold.next(&picture, begun), None);
+        assert_eq!(cold.next(&picture, begun + COLD / 2), None);
+        let due = cold.next(&picture, begun + COLD).expect("it is time");
+        assert_eq!(
+            (due.kind, due.group.0),
+            (OperationKind::MergeRange { into: GroupId(8) }, 9)
+        );
+        picture.ranges.get_mut(&9).expect("a range").requests = 50;
+        assert_ne!(cold.next(&picture, begun + COLD).map(|due| due.group.0), Some(9));
+        picture.ranges.get_mut(&9).expect("a range").requests = 0;
+        let again = cold.next(&picture, begun + COLD).map(|due| due.group.0);
+        assert_ne!(again, Some(9), "it was used a moment ago");
+    }
+
+    #[test]
+    fn a_merge_that_failed_is_not_tried_again_at_once() {
+        let (mut cold, begun, picture) = (Cold::default(), Instant::now(), small(30));
+        cold.next(&picture, begun);
+        let first = cold.next(&picture, begun + COLD).expect("it is time");
+        let second = cold.next(&picture, begun + COLD).expect("others are due, too");
+        assert_ne!(first.group, second.group);
+    }
+
+    #[test]
+    fn a_cluster_keeps_what_it_began_with_and_merges_nothing_while_something_moves() {
+        let later = |picture: &Picture| {
+            let (mut cold, begun) = (Cold::default(), Instant::now());
+            cold.next(picture, begun);
+            cold.next(picture, begun + COLD).is_some()
+        };
+        assert!(!later(&small(24)));
+        assert!(later(&small(25)));
+        let mut many = small(25);
+        many.settings.ranges = 25;
+        assert!(!later(&many));
+        let mut paused = small(25);
+        paused.settings.is_paused = true;
+        assert!(!later(&paused));
+    }
+}

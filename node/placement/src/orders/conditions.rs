@@ -1,0 +1,78 @@
+//! Derives the condition of an order from the picture that it was checked against. The meta group enforces the
+//! condition when it applies the order (`meta/condition.rs`).
+
+use super::nodes::absence;
+use crate::picture::Picture;
+use flotilla_meta::condition::{Majorities, node_digest};
+use flotilla_meta::{Command, Condition, NodeState, OperationKind, Planned, Settings};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the condition under which `command` is still as safe as it was in `picture`.
+///
+/// Every order depends on the nodes' states, their required labels and the settings. An operation also depends
+/// on its ranges, and an order that lets a node stop depends on the ranges that need the node.
+pub fn condition_for(picture: &Picture, command: &Command) -> Condition {
+    let placed_by = |settings: &Settings| -> Vec<String> {
+        let names = settings.spread.iter().chain(settings.require.keys());
+        names.cloned().collect()
+    };
+    let mut labels: BTreeSet<String> = picture.settings.require.keys().cloned().collect();
+    let (mut idle_ranges, mut majorities) = (Vec::new(), None);
+    match command {
+        Command::Configure(settings) => labels.extend(placed_by(settings)),
+        Command::Begin(planned) => {
+            labels.extend(placed_by(&picture.settings));
+            idle_ranges.push((planned.group.0, planned.generation));
+            if let OperationKind::MergeRange { into } = planned.kind {
+                idle_ranges.extend(picture.ranges.get(&into.0).map(|left| (into.0, left.generation)));
+            }
+        }
+        Command::Maintain { node, .. }
+        | Command::SetNode {
+            node,
+            state: NodeState::Draining | NodeState::Leaving,
+            ..
+        } => {
+            let absent = picture.nodes.keys().copied();
+            let absent = absent.filter(|other| absence(picture, *other).is_some());
+            majorities = Some(majorities_of(picture, node.0, absent.collect()));
+        }
+        // With all nodes absent, every range that has or gets a replica on this node depends on it.
+        Command::SetNode {
+            node,
+            state: NodeState::Left,
+            ..
+        } => {
+            majorities = Some(majorities_of(
+                picture,
+                node.0,
+                picture.nodes.keys().copied().collect(),
+            ))
+        }
+        _ => {}
+    }
+    let nodes = picture.nodes.iter();
+    let nodes = nodes.map(|(id, node)| (*id, node.state, &node.labels));
+    Condition {
+        nodes: node_digest(nodes, &labels, &picture.maintenance),
+        labels,
+        settings: picture.settings.clone(),
+        idle_ranges,
+        majorities,
+    }
+}
+
+fn majorities_of(picture: &Picture, node: u64, absent: BTreeSet<u64>) -> Majorities {
+    let running = picture.running.iter().map(|it| (it.planned.group.0, &it.planned));
+    let running: BTreeMap<u64, &Planned> = running.collect();
+    let mut majorities = Majorities {
+        node,
+        absent,
+        accepted: BTreeSet::new(),
+    };
+    for (id, range) in &picture.ranges {
+        let sets = majorities.dependent_sets(&range.homes, running.get(id).copied());
+        majorities.accepted.extend(sets);
+    }
+    majorities
+}

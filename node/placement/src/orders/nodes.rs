@@ -1,0 +1,328 @@
+//! Orders about nodes: to stop one for a while, to take one out, to label one.
+
+use super::{
+    BY_HAND, Decision, ErrorKind, OrderError, Wish, after, aside, check_room, check_view, conflict, is_full,
+    is_majority, known, obstacle, spoken,
+};
+use crate::picture::{Picture, Range, is_up};
+use crate::words::{counted, named};
+use crate::{forecast, lost, redundancy};
+use flotilla_meta::condition::before_and_after;
+use flotilla_meta::limits::{LABELS_MAX, MAINTENANCE_MS_MAX};
+use flotilla_meta::{Command, NodeState};
+use multiraft::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, OrderError> {
+    let has_left = picture
+        .nodes
+        .get(&id)
+        .is_some_and(|node| node.state == NodeState::Left);
+    if has_left && matches!(wish, Wish::Decommission | Wish::Replace) {
+        // An order may be repeated, also to wait for it.
+        return Ok(Decision::already(format!("node {id} has left already")));
+    }
+    let state = known(picture, id)?.state;
+    match wish {
+        Wish::Drain | Wish::Undrain | Wish::Stay if picture.nodes[&id].is_declared_lost() => {
+            Err(conflict(format!("node {id} was declared lost by `flotilla debug recover`"))
+                .hint("wipe its disk, and add the machine as a new node with an unused id"))
+        }
+        Wish::Drain => match picture.maintenance_left(id) {
+            Some(left) => Ok(in_maintenance(id, left)),
+            None => drain(picture, id, state),
+        },
+        Wish::Undrain => undrain(id, state),
+        Wish::Stay => Ok(stay(picture, id, state)),
+        Wish::Replace if is_up(picture, id) => Err(conflict(format!(
+            "node {id} was heard a moment ago: only one that is down is replaced"
+        ))
+        .hint(format!(
+            "if it has just stopped, try again in a few seconds; `flotilla node decommission {id}` takes it out while it works"
+        ))),
+        Wish::Decommission | Wish::Replace => take_out(picture, id, state),
+    }
+}
+
+fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, OrderError> {
+    match state {
+        NodeState::Draining => Ok(Decision::already(format!("node {id} is draining already"))),
+        NodeState::Leaving => Err(is_leaving(id)),
+        NodeState::Expected | NodeState::Left => Err(conflict(format!(
+            "node {id} has not joined yet: there is nothing to drain"
+        ))),
+        NodeState::Joined => {
+            check_view(picture)?;
+            check_majorities(picture, id, Wish::Drain)?;
+            check_operations(picture, id, Wish::Drain)?;
+            let leads = picture.ranges.values().filter(|range| range.leader == Some(id));
+            let says = format!(
+                "node {id} is to lead nothing: other nodes take over {}. Its replicas stay",
+                counted(leads.count(), "range")
+            );
+            Ok(Decision::send(set(id, NodeState::Draining), says))
+        }
+    }
+}
+
+/// Answers a plain drain of a node in maintenance. The announcement stays, because without it a node that is down
+/// could be replaced at once.
+fn in_maintenance(id: u64, left: Duration) -> Decision {
+    Decision::already(format!(
+        "node {id} is draining already, for maintenance that ends in {}. The drain ends at that time too. \
+         `flotilla node drain {id} --for DURATION` sets a new end. For a drain without an end, run \
+         `flotilla node undrain {id}` while the node is up, and then drain it again",
+        spoken(left)
+    ))
+}
+
+/// Checks a drain with announced maintenance. For a node that is draining already, only the end is set.
+pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result<Decision, OrderError> {
+    let milliseconds = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    if milliseconds > MAINTENANCE_MS_MAX {
+        let most = spoken(Duration::from_millis(MAINTENANCE_MS_MAX));
+        let why = format!(
+            "maintenance of {} is too long: the limit is {most}",
+            spoken(duration)
+        );
+        return Err(OrderError::new(ErrorKind::Usage, why)
+            .hint("give the order again later to extend the maintenance"));
+    }
+    let drained = drain(picture, id, known(picture, id)?.state)?;
+    let says = format!(
+        "{}. It is not replaced for the next {}, and then its drain ends",
+        drained.says,
+        spoken(duration)
+    );
+    let node = NodeId(id);
+    Ok(Decision::send(Command::Maintain { node, milliseconds }, says))
+}
+
+fn undrain(id: u64, state: NodeState) -> Result<Decision, OrderError> {
+    match state {
+        NodeState::Draining => {
+            let says = format!("node {id} may lead ranges again");
+            Ok(Decision::send(set(id, NodeState::Joined), says))
+        }
+        NodeState::Leaving => Err(is_leaving(id)),
+        _ => Ok(Decision::already(format!("node {id} is not draining"))),
+    }
+}
+
+fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
+    match state {
+        NodeState::Leaving => {
+            let mut says = format!("node {id} stays, and may have replicas and lead ranges again");
+            let planned = picture.running.iter().map(|operation| &operation.planned);
+            let node = NodeId(id);
+            if let count @ 1.. = planned.filter(|it| it.takes_replica_off(node)).count() {
+                says += &format!(". Cancelled: {} away from it", counted(count, "move"));
+            }
+            Decision::send(Command::Stay { node }, says)
+        }
+        _ => Decision::already(format!("node {id} is not leaving")),
+    }
+}
+
+fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, OrderError> {
+    if state == NodeState::Leaving {
+        return Ok(Decision::already(format!("node {id} is leaving already")));
+    }
+    if picture.maintenance.contains_key(&id) && !is_up(picture, id) {
+        let why = format!("node {id} is down for announced maintenance, and is expected to return");
+        let hint = format!("if it will not return, end the maintenance first: `flotilla node undrain {id}`");
+        return Err(conflict(why).hint(hint));
+    }
+    let replicas = picture.ranges.values().filter(|range| range.homes.contains(&id));
+    let command = set(id, NodeState::Leaving);
+    if replicas.clone().next().is_none() && !is_up(picture, id) {
+        // Nothing depends on it, however few nodes are heard.
+        let says = format!("node {id} leaves for good: it has no replicas");
+        return Ok(Decision::send(command, says));
+    }
+    check_view(picture)?;
+    check_majorities(picture, id, Wish::Decommission)?;
+    check_operations(picture, id, Wish::Decommission)?;
+    let mut says = format!(
+        "node {id} leaves for good, once other nodes have its {}",
+        counted(replicas.count(), "replica")
+    );
+    let then = after(picture, &command);
+    check_room(picture, &then)?;
+    let end = check_way_out(then, id)?;
+    if let Some(warning) = zone_warning(picture, &end) {
+        says += &format!(". Warning: {warning}");
+    }
+    Ok(Decision::send(command, says))
+}
+
+/// Returns a warning if ranges tolerate the loss of any one zone as they are placed `now`, but not in the `end`.
+fn zone_warning(now: &Picture, end: &Picture) -> Option<String> {
+    let exposed: BTreeSet<u64> = redundancy::zone_dependence(now).into_values().flatten().collect();
+    let losses = redundancy::zone_dependence(end)
+        .into_iter()
+        .filter_map(|(zone, mut ranges)| {
+            ranges.retain(|range| !exposed.contains(range));
+            (!ranges.is_empty())
+                .then(|| format!("the loss of zone {zone} would stop {}", named("range", &ranges)))
+        });
+    let losses: Vec<String> = losses.collect();
+    (!losses.is_empty()).then(|| {
+        format!(
+            "afterwards, {}. To tolerate the loss of any one zone, add a node in this node's zone or in a new one",
+            losses.join(", and ")
+        )
+    })
+}
+
+/// Refuses an order that the scheduler would not complete. Returns the forecast for the ranges that are on the node.
+fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, OrderError> {
+    then.ranges.retain(|_, range| range.homes.contains(&id));
+    then.settings.is_paused = true; // only what must be
+    let (_, end, mut blocked) = forecast(&then, usize::MAX);
+    blocked.retain(|blocked| end.ranges[&blocked.range].homes.contains(&id));
+    let Some(first) = blocked.first() else {
+        return Ok(end);
+    };
+    let ranges: Vec<u64> = blocked.iter().map(|blocked| blocked.range).collect();
+    let why = format!(
+        "{} could not leave node {id}: {}",
+        named("range", &ranges),
+        first.why
+    );
+    Err(conflict(why).hint("`flotilla range explain` says what keeps each node from having a range"))
+}
+
+/// Refuses to let a node stop if a range will need it once an operation in flight is done.
+fn check_operations(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderError> {
+    for operation in &picture.running {
+        let planned = &operation.planned;
+        let Some(range) = picture.ranges.get(&planned.group.0) else {
+            continue;
+        };
+        let [before, homes] = before_and_after(&range.homes, Some(planned));
+        // A replica that is added to an odd number of voters stays a learner.
+        let adds_learner = homes.len() > before.len() && homes.len().is_multiple_of(2);
+        if homes == before || adds_learner {
+            continue;
+        }
+        let others = homes.iter().filter(|home| **home != id);
+        let absent: Vec<String> = others
+            .clone()
+            .filter_map(|home| absence(picture, *home))
+            .collect();
+        // A range's only replica can still be moved off a node that leaves.
+        let can_move = wish != Wish::Drain && homes == [id];
+        if homes.contains(&id) && !can_move && !is_majority(others.count() - absent.len(), homes.len()) {
+            let (number, kind) = (operation.id, planned.kind);
+            let why = format!(
+                "range {} would have no majority without node {id} after operation {number} ({kind})",
+                planned.group.0
+            );
+            let hint = format!("wait until the range is complete, or `flotilla ops cancel {number}`");
+            return Err(conflict(why + &aside(&absent)).hint(hint));
+        }
+    }
+    Ok(())
+}
+
+fn set(id: u64, state: NodeState) -> Command {
+    Command::SetNode {
+        node: NodeId(id),
+        state,
+        reason: BY_HAND.to_owned(),
+    }
+}
+
+fn is_leaving(id: u64) -> OrderError {
+    conflict(format!("node {id} is leaving")).hint(format!(
+        "`flotilla node decommission {id} --cancel` takes that back"
+    ))
+}
+
+/// Refuses to go on if ranges could decide nothing once this node stops. Draining nodes may stop at any time, too.
+fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderError> {
+    let verdict = redundancy::verdict(picture);
+    // Its only voter can be moved as long as it is there.
+    let can_go = |range: &Range| wish != Wish::Drain && range.voters().eq([id]) && is_up(picture, id);
+    let mut ranges = verdict.ranges_needing(id);
+    if ranges.is_empty() {
+        ranges = shared_with_drained(picture, id);
+    }
+    ranges.retain(|range| !picture.ranges.get(range).is_some_and(can_go));
+    if ranges.is_empty() {
+        return Ok(());
+    }
+    let absent = verdict.unreliable_nodes(id);
+    let why = format!(
+        "{} would have no majority without node {id}",
+        named("range", &ranges)
+    );
+    let hint = match absent.is_empty() {
+        true => {
+            "they have too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla balance rules --replicas`"
+        }
+        false => {
+            "start those nodes again, let them catch up, repair their links, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
+        }
+    };
+    Err(conflict(why + &aside(&absent)).hint(lost::advice_or(picture, &ranges, hint)))
+}
+
+/// Returns the ranges in the map that have no majority without this node and those that are draining already.
+///
+/// The verdict finds these, too, unless its survey is older than the map. The order's condition accepts every
+/// replica set in the map, so none of them may go unchecked.
+fn shared_with_drained(picture: &Picture, id: u64) -> Vec<u64> {
+    let may_stop = |home: &u64| {
+        let node = picture.nodes.get(home);
+        *home == id || node.is_some_and(|node| node.state == NodeState::Draining)
+    };
+    let is_idle = |range: u64| picture.running.iter().all(|it| it.planned.group.0 != range);
+    let shared = picture.ranges.iter().filter(|(number, range)| {
+        let (voters, stopping) = (range.voters().count(), range.voters().filter(may_stop).count());
+        let is_shared = stopping > 1 && range.voters().any(|home| home == id);
+        is_shared && !is_majority(voters - stopping, voters) && is_idle(**number)
+    });
+    shared.map(|(number, _)| *number).collect()
+}
+
+/// Why a node is not to be counted on; None: it is.
+pub(super) fn absence(picture: &Picture, id: u64) -> Option<String> {
+    let is_draining = picture
+        .nodes
+        .get(&id)
+        .is_some_and(|node| node.state == NodeState::Draining);
+    match (is_up(picture, id), is_draining) {
+        (false, _) => Some(format!("node {id} is down")),
+        (true, true) => Some(format!("node {id} is draining")),
+        (true, false) => is_full(picture, id).then(|| format!("node {id} is short of disk space")),
+    }
+}
+
+pub(super) fn label(
+    picture: &Picture,
+    id: u64,
+    labels: &BTreeMap<String, Option<String>>,
+) -> Result<Decision, OrderError> {
+    known(picture, id)?;
+    let command = Command::Label {
+        node: NodeId(id),
+        labels: labels.clone(),
+    };
+    let then = after(picture, &command);
+    if then.nodes[&id].labels.len() > LABELS_MAX {
+        return Err(conflict(format!("a node has at most {LABELS_MAX} labels")));
+    }
+    let can_host = |picture: &Picture| obstacle(&picture.settings, id, &picture.nodes[&id]).is_none();
+    if can_host(picture) && !can_host(&then) {
+        check_room(picture, &then)?;
+    }
+    let said = labels.iter().map(|(name, value)| match value {
+        Some(value) => format!("{name}={value}"),
+        None => format!("{name} is taken back"),
+    });
+    let says = format!("labels of node {id}: {}", said.collect::<Vec<_>>().join(", "));
+    Ok(Decision::send(command, says))
+}

@@ -1,0 +1,515 @@
+//! Submits orders to a real meta state machine, while other orders and background work come in between the
+//! check and the apply.
+
+use super::*;
+use crate::compose::compose;
+use bytes::Bytes;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::encoding::Described;
+use flotilla_meta::{Answer, Applier, Member, OperationKind, Planned, Query, Reported, evaluate};
+use multiraft::{NodeId, ReplicaId, Stamp};
+use std::cell::{Cell, RefCell};
+use std::task::{Context, Poll, Waker};
+
+/// A meta group with nodes 1 to 5. Range 2 is on nodes 1, 2 and 3, and ranges 3 and 4 are on nodes 3, 4 and 5.
+#[derive(Clone)]
+struct Meta {
+    rows: RefCell<BTreeMap<Bytes, Bytes>>,
+    clock: Cell<u64>,
+    /// Nodes that have been silent for longer than `placement.dead_after`.
+    dead: Vec<u64>,
+}
+
+fn descriptor(group: u64, generation: u64, homes: &[u64]) -> Described {
+    let (start, end) = match group {
+        1 => ("", Some("")),
+        2 => ("", Some("g")),
+        3 => ("g", Some("p")),
+        _ => ("p", None),
+    };
+    Described(RangeDescriptor {
+        group: GroupId(group),
+        start: Bytes::from_static(start.as_bytes()),
+        end: end.map(|end: &str| Bytes::from_static(end.as_bytes())),
+        generation,
+        replicas: homes.iter().map(|id| (ReplicaId(*id), NodeId(*id))).collect(),
+    })
+}
+
+impl Meta {
+    fn new() -> Meta {
+        let meta = Meta {
+            rows: RefCell::default(),
+            clock: Cell::new(1_000),
+            dead: Vec::new(),
+        };
+        let member = |id: u64| Member {
+            labels: BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]),
+            ..Member::expected(NodeId(id), "host:1")
+        };
+        meta.apply(&Command::Bootstrap {
+            nodes: (1..=5).map(member).collect(),
+            ranges: vec![
+                descriptor(1, 1, &[1, 2, 3, 4, 5]),
+                descriptor(2, 1, &[1, 2, 3]),
+                descriptor(3, 1, &[3, 4, 5]),
+                descriptor(4, 1, &[3, 4, 5]),
+            ],
+        });
+        for id in 1..=5_u64 {
+            let (file, member) = (id.into(), member(id));
+            assert_eq!(meta.apply(&Command::Join { file, member }), Answer::Done);
+        }
+        meta
+    }
+
+    fn apply(&self, command: &Command) -> Answer {
+        let mut rows = self.rows.borrow_mut();
+        let mut applier = Applier::begin(&mut *rows);
+        let answer = applier.command(Stamp(self.clock.get()), &command.encode());
+        applier.finish();
+        Answer::decode(&answer).unwrap()
+    }
+
+    fn ask(&self, query: &Query) -> Answer {
+        Answer::decode(&evaluate(&*self.rows.borrow(), &query.encode())).unwrap()
+    }
+
+    fn picture(&self) -> Picture {
+        let (from, limit) = (Vec::new(), 100);
+        let queries = [
+            Query::Overview { journal: 0 },
+            Query::Ranges { from, limit },
+            Query::Placement,
+            Query::Maintenance,
+            Query::Clock,
+        ];
+        let [
+            Answer::Overview(overview),
+            Answer::Ranges { ranges, .. },
+            Answer::Placement(placement),
+            Answer::Maintenance(maintenance),
+            Answer::Clock(clock),
+        ] = queries.map(|query| self.ask(&query))
+        else {
+            panic!("an answer does not fit its query");
+        };
+        let nodes = overview.nodes.iter().map(|record| {
+            let id = record.member.node.0;
+            let node = Node {
+                state: record.state,
+                health: if self.dead.contains(&id) {
+                    Health::Dead
+                } else {
+                    Health::Live
+                },
+                unfit: String::new(),
+                labels: record.member.labels.clone(),
+            };
+            (id, node)
+        });
+        let mut picture = compose(nodes.collect(), overview.meta.as_ref(), &ranges, placement);
+        if !maintenance.is_empty() {
+            picture.meta_clock = clock;
+        }
+        picture.set_maintenance(maintenance, |_| 600);
+        picture
+    }
+
+    fn report(&self, group: u64, generation: u64, homes: &[u64]) {
+        let (range, term) = (descriptor(group, generation, homes), generation);
+        let (node, ranges) = (NodeId(homes[0]), vec![Reported { range, term }]);
+        let answer = self.apply(&Command::Report { node, ranges });
+        assert!(
+            matches!(answer, Answer::Reported { accepted: 1, .. }),
+            "{answer:?}"
+        );
+    }
+
+    fn give(&self, order: &Order) -> Result<Submitted, OrderError> {
+        Race::new(self, &|_| {}).give(order)
+    }
+}
+
+/// A channel that calls `between` with the number of the attempt after it has read each picture.
+struct Race<'a> {
+    meta: &'a Meta,
+    between: &'a dyn Fn(u64),
+    attempts: Cell<u64>,
+    /// Whether the cluster has nodes that cannot apply conditional orders.
+    is_mixed: bool,
+}
+
+impl<'a> Race<'a> {
+    fn new(meta: &'a Meta, between: &'a dyn Fn(u64)) -> Race<'a> {
+        Race {
+            meta,
+            between,
+            attempts: Cell::new(0),
+            is_mixed: false,
+        }
+    }
+
+    fn give(&self, order: &Order) -> Result<Submitted, OrderError> {
+        let future = std::pin::pin!(submit(self, order));
+        match future.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => result,
+            Poll::Pending => panic!("this channel never waits"),
+        }
+    }
+}
+
+impl Channel for Race<'_> {
+    type Error = OrderError;
+
+    async fn picture(&self) -> Result<Picture, OrderError> {
+        let picture = self.meta.picture();
+        self.attempts.set(self.attempts.get() + 1);
+        (self.between)(self.attempts.get());
+        Ok(picture)
+    }
+
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, OrderError> {
+        let is_known = !self.is_mixed || command.rules() < flotilla_kv::feature_level::FENCING_LEVEL;
+        Ok(is_known.then(|| self.meta.apply(command)))
+    }
+}
+
+fn of_node(node: u64, wish: Wish) -> Order {
+    Order::Node { node, wish }
+}
+
+fn of_range(range: u64, change: Change) -> Order {
+    Order::Range {
+        range,
+        generation: None,
+        change,
+    }
+}
+
+fn rules(change: impl Fn(&mut Rules)) -> Order {
+    let mut rules = Rules::default();
+    change(&mut rules);
+    Order::Rules(rules)
+}
+
+fn label(node: u64, name: &str, value: &str) -> Order {
+    let labels = BTreeMap::from([(name.to_owned(), Some(value.to_owned()))]);
+    Order::Label { node, labels }
+}
+
+fn maintain(node: u64, seconds: u64) -> Order {
+    let duration = Duration::from_secs(seconds);
+    Order::Maintain { node, duration }
+}
+
+fn orders() -> Vec<Order> {
+    let ssd = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
+    vec![
+        of_node(1, Wish::Drain),
+        of_node(2, Wish::Drain),
+        of_node(4, Wish::Drain),
+        maintain(3, 60),
+        of_node(1, Wish::Decommission),
+        of_node(2, Wish::Decommission),
+        of_node(5, Wish::Decommission),
+        label(2, "disk", "hdd"),
+        label(4, "disk", "hdd"),
+        rules(|rules| rules.replicas = Some(5)),
+        rules(|rules| rules.is_paused = Some(true)),
+        rules(|rules| rules.require = Some(ssd.clone())),
+        of_range(2, Change::Remove { from: 3 }),
+        of_range(2, Change::Move { from: 3, to: Some(4) }),
+        of_range(3, Change::Move { from: 3, to: Some(1) }),
+        of_range(2, Change::Lead { to: Some(2) }),
+        of_range(2, Change::Merge),
+        of_range(3, Change::Merge),
+    ]
+}
+
+/// Returns the pairs of orders that end differently at the same time than one after the other.
+fn differences(start: &Meta, is_mixed: bool) -> Vec<(Order, Order)> {
+    let (orders, mut found) = (orders(), Vec::new());
+    let pairs = orders
+        .iter()
+        .flat_map(|first| orders.iter().map(move |second| (first, second)));
+    // An order that is refused or has no effect changes nothing, so it counts as having come first.
+    let has_effect = |order| weigh(&start.picture(), order).is_ok_and(|it| it.command.is_some());
+    for (winner, loser) in pairs.filter(|(_, loser)| has_effect(loser)) {
+        let (serial, racing) = (start.clone(), start.clone());
+        let _ = serial.give(winner);
+        let expected = serial.give(loser).map(|it| it.operation);
+        let between = |attempt| {
+            if attempt == 1 {
+                let _ = racing.give(winner);
+            }
+        };
+        let race = Race {
+            is_mixed,
+            ..Race::new(&racing, &between)
+        };
+        if race.give(loser).map(|it| it.operation) != expected || racing.picture() != serial.picture() {
+            found.push((winner.clone(), loser.clone()));
+        }
+    }
+    found
+}
+
+#[test]
+fn any_two_simultaneous_orders_end_as_they_would_one_after_the_other() {
+    let five = Meta::new();
+    let four = five.clone();
+    four.give(&of_node(5, Wish::Decommission)).unwrap();
+    let required = four.clone();
+    required.give(&orders()[11]).unwrap();
+    assert!(!required.picture().settings.require.is_empty());
+    for start in [&five, &four, &required] {
+        assert_eq!(differences(start, false), []);
+    }
+    let unconditional = differences(&four, true);
+    let both_leave = (of_node(1, Wish::Decommission), of_node(2, Wish::Decommission));
+    assert!(unconditional.contains(&both_leave), "the test must see the race");
+}
+
+#[test]
+fn more_replicas_and_a_decommission_exclude_each_other_before_the_ranges_have_grown() {
+    let pair = [
+        rules(|rules| rules.replicas = Some(5)),
+        of_node(5, Wish::Decommission),
+    ];
+    for (first, second) in [(0, 1), (1, 0)] {
+        let meta = Meta::new();
+        meta.give(&pair[first]).unwrap();
+        let why = meta.give(&pair[second]).unwrap_err().message;
+        assert!(why.starts_with("4 nodes would be left for 5 replicas"), "{why}");
+    }
+}
+
+#[test]
+fn a_drain_and_the_removal_of_another_replica_exclude_each_other() {
+    let pair = [of_node(1, Wish::Drain), of_range(2, Change::Remove { from: 3 })];
+    for (first, second) in [(0, 1), (1, 0)] {
+        let meta = Meta::new();
+        meta.give(&pair[first]).unwrap();
+        let why = meta.give(&pair[second]).unwrap_err().message;
+        assert!(why.starts_with("range 2 would have no majority"), "{why}");
+    }
+}
+
+#[test]
+fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
+    let meta = Meta::new();
+    meta.give(&of_node(1, Wish::Drain)).unwrap();
+    let moves = |_| meta.report(2, 2, &[1, 2, 4]);
+    let why = Race::new(&meta, &moves)
+        .give(&of_node(4, Wish::Drain))
+        .unwrap_err();
+    assert_eq!(why.kind, ErrorKind::Conflict);
+    assert!(why.message.contains("node 1 is draining"), "{why}");
+}
+
+#[test]
+fn a_survey_that_is_older_than_the_map_does_not_allow_a_drain() {
+    let meta = Meta::new();
+    meta.give(&of_node(1, Wish::Drain)).unwrap();
+    let drain = of_node(4, Wish::Drain);
+    assert!(weigh(&meta.picture(), &drain).is_ok());
+    let survey = crate::redundancy::verdict(&meta.picture()).facts;
+    meta.report(2, 2, &[1, 2, 4]);
+    let picture = Picture {
+        facts: Some(std::sync::Arc::new(survey)),
+        ..meta.picture()
+    };
+    let why = weigh(&picture, &drain).unwrap_err().message;
+    assert!(why.starts_with("range 2 would have no majority"), "{why}");
+}
+
+#[test]
+fn background_work_does_not_make_an_order_start_again() {
+    for order in orders() {
+        let meta = Meta::new();
+        let background = |attempt: u64| {
+            let node = NodeId(2);
+            if order != of_range(3, Change::Merge) {
+                meta.report(4, attempt + 1, &[2, 4, 5]);
+                let begun = meta.apply(&Command::Begin(Planned {
+                    kind: OperationKind::MoveReplica { from: node },
+                    group: GroupId(4),
+                    generation: attempt + 1,
+                    node: NodeId(1),
+                    inputs: String::new(),
+                    reason: String::new(),
+                }));
+                assert_eq!(begun, Answer::Begun(1));
+            }
+            meta.apply(&Command::Grant { node, count: 10 });
+            meta.give(&label(3, "rack", "7")).unwrap();
+        };
+        let race = Race::new(&meta, &background);
+        assert!(race.give(&order).is_ok(), "{order:?}");
+        assert_eq!(race.attempts.get(), 1, "{order:?}");
+    }
+}
+
+#[test]
+fn an_order_that_always_loses_fails_without_an_effect() {
+    let meta = Meta::new();
+    let toggles = |attempt| drop(meta.give(&rules(|rules| rules.is_paused = Some(attempt % 2 == 1))));
+    let why = Race::new(&meta, &toggles)
+        .give(&of_node(1, Wish::Drain))
+        .unwrap_err();
+    assert_eq!(why.kind, ErrorKind::TimedOut, "{why}");
+    assert_eq!(meta.picture().nodes[&1].state, NodeState::Joined);
+}
+
+/// Begins the scheduler's next steps, and returns the answers.
+fn begin_planned(meta: &Meta, picture: &Picture) -> Vec<Answer> {
+    let steps = crate::plan(picture).steps.into_iter().map(Command::Begin);
+    let conditional = steps.map(|step| step.only_if(condition_for(picture, &step)));
+    conditional.map(|step| meta.apply(&step)).collect()
+}
+
+#[test]
+fn cancelling_a_decommission_stops_its_moves_and_those_that_were_only_planned() {
+    for is_mixed in [false, true] {
+        let meta = Meta::new();
+        meta.give(&rules(|rules| rules.is_paused = Some(true))).unwrap();
+        let unrelated = meta.give(&of_range(2, Change::Move { from: 1, to: Some(4) }));
+        meta.give(&of_node(5, Wish::Decommission)).unwrap();
+        let leaving = meta.picture();
+        begin_planned(&meta, &leaving);
+        assert_eq!(meta.picture().running.len(), 4, "node 5 has three replicas");
+        let race = Race {
+            is_mixed,
+            ..Race::new(&meta, &|_| {})
+        };
+        race.give(&of_node(5, Wish::Stay)).unwrap();
+        let late = begin_planned(&meta, &leaving);
+        assert!(
+            late.iter()
+                .all(|it| matches!(it, Answer::Refused(Refused::Changed(_))))
+        );
+        let running: Vec<u64> = meta.picture().running.iter().map(|it| it.id).collect();
+        assert_eq!(running, [unrelated.unwrap().operation.unwrap()]);
+        assert_eq!(meta.picture().nodes[&5].state, NodeState::Joined);
+    }
+}
+
+#[test]
+fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
+    let mut meta = Meta::new();
+    let end = Command::EndMaintenance { node: NodeId(5) };
+    meta.give(&maintain(5, 10)).unwrap();
+    meta.give(&maintain(5, 60)).unwrap();
+    meta.dead = vec![5];
+    meta.clock.set(60_999);
+    meta.apply(&end);
+    let picture = Picture::decode(&meta.picture().encode()).unwrap();
+    assert_eq!(picture.maintenance, BTreeMap::from([(5, 61_000)]));
+    assert_eq!(picture.maintenance_left(5), Some(Duration::from_millis(1)));
+    assert_eq!(crate::plan(&picture).repairs, 0);
+    let why = meta.give(&of_node(5, Wish::Replace)).unwrap_err();
+    assert!(why.message.contains("maintenance"), "{why}");
+    meta.clock.set(61_000);
+    meta.apply(&end);
+    let picture = meta.picture();
+    assert_eq!(
+        (picture.nodes[&5].state, picture.maintenance.len()),
+        (NodeState::Joined, 0)
+    );
+    assert!(crate::plan(&picture).repairs > 0);
+}
+
+#[test]
+fn a_plain_drain_keeps_an_announced_maintenance_and_says_when_it_ends() {
+    let meta = Meta::new();
+    meta.give(&maintain(5, 7200)).unwrap();
+    let decision = meta.give(&of_node(5, Wish::Drain)).unwrap().decision;
+    assert_eq!(decision.command, None);
+    for part in ["ends in 2h", "node drain 5 --for", "node undrain 5"] {
+        assert!(decision.says.contains(part), "{}", decision.says);
+    }
+    let extended = meta.give(&maintain(5, 60)).unwrap().decision.says;
+    assert!(!extended.contains("2h"), "{extended}");
+}
+
+#[test]
+fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
+    let meta = Meta::new();
+    for order in [
+        maintain(5, 60),
+        of_node(5, Wish::Undrain),
+        of_node(5, Wish::Drain),
+    ] {
+        meta.give(&order).unwrap();
+    }
+    assert_eq!(meta.picture().maintenance, BTreeMap::new());
+    assert_eq!(
+        meta.give(&maintain(5, 31 * 86_400)).unwrap_err().kind,
+        ErrorKind::Usage
+    );
+    let mixed = Race {
+        is_mixed: true,
+        ..Race::new(&meta, &|_| {})
+    };
+    assert!(
+        mixed
+            .give(&maintain(5, 60))
+            .unwrap_err()
+            .message
+            .contains("upgrade")
+    );
+}
+
+#[test]
+fn pictures_can_be_read_across_versions() {
+    let meta = Meta::new();
+    let plain = meta.picture();
+    assert_eq!(
+        Picture::decode(&postcard::to_stdvec(&plain).unwrap()),
+        Some(plain)
+    );
+    meta.give(&maintain(5, 60)).unwrap();
+    let as_older: Picture = postcard::from_bytes(&meta.picture().encode()).unwrap();
+    assert_eq!(as_older.nodes, meta.picture().nodes);
+}
+
+#[test]
+fn the_command_of_an_older_command_line_is_read_as_the_order_that_it_came_from() {
+    let meta = Meta::new();
+    let picture = meta.picture();
+    let baseline = Baseline::of(&picture);
+    let command = |order: &Order| weigh(&picture, order).unwrap().command.unwrap();
+    for sent in orders().iter().map(command).filter(Command::needs_condition) {
+        assert_eq!(command(&baseline.order_of(&sent).unwrap()), sent);
+    }
+    let pause = command(&rules(|rules| rules.is_paused = Some(true)));
+    meta.give(&rules(|rules| rules.ranges = Some(40))).unwrap();
+    meta.give(&baseline.order_of(&pause).unwrap()).unwrap();
+    let settings = meta.picture().settings;
+    assert_eq!((settings.is_paused, settings.ranges), (true, 40));
+
+    meta.give(&of_node(5, Wish::Drain)).unwrap();
+    let drained = meta.picture();
+    let undrain = weigh(&drained, &of_node(5, Wish::Undrain))
+        .unwrap()
+        .command
+        .unwrap();
+    meta.give(&of_node(5, Wish::Decommission)).unwrap();
+    let why = meta.give(&Baseline::of(&drained).order_of(&undrain).unwrap());
+    assert_eq!(why.unwrap_err().message, "node 5 is leaving");
+}
+
+#[test]
+fn a_condition_wraps_only_plain_orders() {
+    let meta = Meta::new();
+    let condition = condition_for(&meta.picture(), &Command::Resync);
+    let stay = Command::Stay { node: NodeId(1) };
+    for inner in [Command::Resync, stay.only_if(condition.clone())] {
+        let answer = meta.apply(&inner.only_if(condition.clone()));
+        assert!(
+            matches!(answer, Answer::Refused(Refused::Impossible(_))),
+            "{answer:?}"
+        );
+    }
+}

@@ -1,0 +1,355 @@
+//! Orders about single ranges: one replica more, less or elsewhere, another leader.
+
+use super::{
+    BY_HAND, Change, Decision, ErrorKind, OrderError, aside, check_view, conflict, is_majority, known,
+    obstacle, wanted,
+};
+use crate::lost;
+use crate::picture::{Node, Picture, Range, answers, is_up};
+use crate::words::named;
+use flotilla_meta::limits::MERGED_BYTES_MAX;
+use flotilla_meta::{Command, NodeState, OperationKind, Planned};
+use multiraft::{GroupId, NodeId};
+
+/// A range, and what is known around it.
+struct At<'a> {
+    picture: &'a Picture,
+    id: u64,
+    range: &'a Range,
+}
+
+pub(super) fn weigh(
+    picture: &Picture,
+    id: u64,
+    generation: Option<u64>,
+    change: Change,
+) -> Result<Decision, OrderError> {
+    let range = picture.ranges.get(&id).ok_or_else(|| {
+        OrderError::new(ErrorKind::NotFound, format!("there is no range {id}"))
+            .hint("`flotilla range ls` lists them")
+    })?;
+    let at = At { picture, id, range };
+    at.check_ready(generation)?;
+    match change {
+        Change::Add { to } => at.add(to),
+        Change::Remove { from } => at.remove(from),
+        Change::Move { from, to } => at.move_to(from, to),
+        Change::Lead { to } => at.lead(to),
+        Change::MergeWith { right } if range.next != Some(right) => Err(conflict(format!(
+            "range {right} is no longer the right neighbour of range {id}"
+        ))
+        .hint("`flotilla range ls` lists the ranges in key order")),
+        Change::Merge | Change::MergeWith { .. } => at.merge(),
+    }
+}
+
+impl At<'_> {
+    fn add(&self, to: Option<u64>) -> Result<Decision, OrderError> {
+        let (id, wanted) = (self.id, wanted(self.picture, self.id));
+        if self.range.homes.len() >= wanted {
+            let why = format!("range {id} has all {wanted} replicas that it should have");
+            let hint = format!("`flotilla range move-replica {id} --from NODE` moves one");
+            return Err(conflict(why).hint(hint));
+        }
+        let to = self.target(to, None)?;
+        let says = format!("range {id} gets a replica on node {to}");
+        Ok(self.plan(OperationKind::AddReplica, to, says))
+    }
+
+    fn remove(&self, from: u64) -> Result<Decision, OrderError> {
+        self.check_home(from)?;
+        let id = self.id;
+        let others: Vec<u64> = self
+            .range
+            .homes
+            .iter()
+            .copied()
+            .filter(|home| *home != from)
+            .collect();
+        // A draining node may stop at any time.
+        let is_draining = |home: &u64| {
+            let node = self.picture.nodes.get(home);
+            node.is_some_and(|node| node.state == NodeState::Draining)
+        };
+        let up = others.iter().copied();
+        let up = up.filter(|home| answers(self.picture, self.range, *home));
+        let verdict = crate::redundancy::verdict(self.picture);
+        let is_behind = |home: &u64| verdict.range(id).is_some_and(|range| range.is_behind(*home));
+        let (behind, up): (Vec<u64>, Vec<u64>) = up.partition(is_behind);
+        let (draining, up): (Vec<u64>, Vec<u64>) = up.into_iter().partition(is_draining);
+        if !is_majority(up.len(), others.len()) || self.range.voters().eq([from]) {
+            let why = format!("range {id} would have no majority without its replica on node {from}");
+            let mut absent = self.down();
+            absent.extend(draining.iter().map(|home| format!("node {home} is draining")));
+            absent.extend(behind.iter().map(|home| format!("node {home} has not caught up")));
+            return Err(conflict(why + &aside(&absent)).hint(format!(
+                "`flotilla range move-replica {id} --from {from}` moves it instead"
+            )));
+        }
+        let wanted = wanted(self.picture, id);
+        let then = match others.len() < wanted {
+            true => format!(
+                ". It then has {} of {wanted}, and gets another one by itself",
+                others.len()
+            ),
+            false => String::new(),
+        };
+        let says = format!("range {id} loses its replica on node {from}{then}");
+        Ok(self.plan(OperationKind::RemoveReplica, from, says))
+    }
+
+    fn move_to(&self, from: u64, to: Option<u64>) -> Result<Decision, OrderError> {
+        self.check_home(from)?;
+        let to = self.target(to, Some(from))?;
+        let says = format!(
+            "a replica of range {} moves from node {from} to node {to}",
+            self.id
+        );
+        let kind = OperationKind::MoveReplica { from: NodeId(from) };
+        Ok(self.plan(kind, to, says))
+    }
+
+    fn lead(&self, to: Option<u64>) -> Result<Decision, OrderError> {
+        let id = self.id;
+        let to = match to {
+            Some(to) => {
+                self.check_home(to)?;
+                self.unfit_to_lead(to).map_or(Ok(to), |why| Err(conflict(why)))?
+            }
+            None => self.heir()?,
+        };
+        if self.range.leader == Some(to) {
+            return Ok(Decision::already(format!("node {to} leads range {id} already")));
+        }
+        let says = format!("node {to} is to lead range {id}");
+        Ok(self.plan(OperationKind::TransferLeader, to, says))
+    }
+
+    fn merge(&self) -> Result<Decision, OrderError> {
+        let (id, picture) = (self.id, self.picture);
+        let next = self
+            .range
+            .next
+            .and_then(|next| Some((next, picture.ranges.get(&next)?)));
+        let Some((next, range)) = next else {
+            let why = format!("no range that is known begins where range {id} ends");
+            return Err(conflict(why).hint("`flotilla range ls` lists them in key order"));
+        };
+        let right = At {
+            picture,
+            id: next,
+            range,
+        };
+        right.check_ready(None)?;
+        if range.bytes > MERGED_BYTES_MAX {
+            let (holds, most) = (range.bytes >> 20, MERGED_BYTES_MAX >> 20);
+            let why = format!("range {next} holds {holds} MiB, and no more than {most} are merged");
+            return Err(conflict(why).hint("its keys would be out of service for too long"));
+        }
+        let says = format!("range {next} will be merged into range {id}");
+        let into = GroupId(id);
+        let node = range.leader.or(self.range.leader).unwrap_or(range.homes[0]);
+        Ok(right.plan(OperationKind::MergeRange { into }, node, says))
+    }
+
+    fn plan(&self, kind: OperationKind, node: u64, says: String) -> Decision {
+        let planned = Planned {
+            kind,
+            group: GroupId(self.id),
+            generation: self.range.generation,
+            node: NodeId(node),
+            inputs: format!("replicas on {}", named("node", &self.range.homes)),
+            reason: BY_HAND.to_owned(),
+        };
+        Decision::send(Command::Begin(planned), says)
+    }
+
+    /// Refuses a range that cannot change now, or is not what the operator looked at.
+    fn check_ready(&self, generation: Option<u64>) -> Result<(), OrderError> {
+        check_view(self.picture)?;
+        let (id, now) = (self.id, self.range.generation);
+        if let Some(then) = generation.filter(|then| *then != now) {
+            let why = format!("range {id} has generation {now} by now, not {then}");
+            return Err(conflict(why).hint(format!("look at it again: `flotilla range show {id}`")));
+        }
+        let mut running = self.picture.running.iter();
+        if let Some(other) = running.find(|other| other.planned.involves(GroupId(id))) {
+            let why = format!(
+                "operation {} ({}) is under way in range {id}",
+                other.id, other.planned.kind
+            );
+            return Err(conflict(why).hint(format!(
+                "wait for it (`flotilla ops wait {}`), or cancel it (`flotilla ops cancel {}`)",
+                other.id, other.id
+            )));
+        }
+        let (down, voters) = (self.down(), self.range.voters());
+        let there = voters
+            .clone()
+            .filter(|home| answers(self.picture, self.range, *home));
+        match is_majority(there.count(), voters.count()) {
+            true => Ok(()),
+            false => Err(OrderError::new(
+                ErrorKind::NotHealthy,
+                format!("range {id} has no majority, and cannot change{}", aside(&down)),
+            )
+            .hint(lost::advice_or(self.picture, &[id], "start those nodes again"))),
+        }
+    }
+
+    fn down(&self) -> Vec<String> {
+        let down = self
+            .range
+            .homes
+            .iter()
+            .filter(|home| !answers(self.picture, self.range, **home));
+        let why = |home: &u64| match is_up(self.picture, *home) {
+            true => format!("the replica on node {home} is barred"),
+            false => format!("node {home} is down"),
+        };
+        down.map(why).collect()
+    }
+
+    fn check_home(&self, node: u64) -> Result<(), OrderError> {
+        if self.range.homes.contains(&node) {
+            return Ok(());
+        }
+        let why = format!("range {} has no replica on node {node}", self.id);
+        Err(conflict(why).hint(format!("it has replicas on {}", named("node", &self.range.homes))))
+    }
+
+    /// The node that a replica goes to: the one that is named, if it can have it, or the best one.
+    fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, OrderError> {
+        let id = named.map_or_else(|| self.best(leaving), Ok)?;
+        let node = known(self.picture, id)?;
+        if let Some(why) = self.unfit_to_host(id, node) {
+            return Err(conflict(why).hint("without a node, the best one is chosen"));
+        }
+        self.check_spread(id, node, leaving).map(|()| id)
+    }
+
+    /// Refuses to bring replicas nearer to each other than they are, or have to be: the scheduler would take that back.
+    fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), OrderError> {
+        let (picture, crowd) = (self.picture, self.crowding(node, leaving));
+        let old = leaving.and_then(|from| picture.nodes.get(&from));
+        if old.is_some_and(|old| crowd <= self.crowding(old, leaving)) {
+            return Ok(());
+        }
+        let can_have = |(other, node): &(&u64, &Node)| match Some(**other) == leaving {
+            true => {
+                obstacle(&picture.settings, **other, node).is_none() && !self.range.barred.contains(other)
+            }
+            false => self.unfit_to_host(**other, node).is_none(),
+        };
+        let others = picture.nodes.iter().filter(can_have);
+        let best = others
+            .map(|(other, node)| (self.crowding(node, leaving), *other))
+            .min();
+        let Some((least, other)) = best.filter(|(least, _)| *least < crowd) else {
+            return Ok(());
+        };
+        let mut labels = picture.settings.spread.iter().zip(least.iter().zip(&crowd));
+        let (label, _) = labels
+            .find(|(_, (least, crowd))| least < crowd)
+            .expect("one is less");
+        let why = format!(
+            "node {id} is in the same {label} as another replica of range {}: on node {other} they are farther apart",
+            self.id
+        );
+        Err(conflict(why).hint(format!(
+            "choose a node in another {label}, or change the rule (`flotilla balance rules --spread`)"
+        )))
+    }
+
+    fn unfit_to_host(&self, id: u64, node: &Node) -> Option<String> {
+        if self.range.homes.contains(&id) {
+            return Some(format!("range {} has a replica on node {id} already", self.id));
+        }
+        let is_draining = node.state == NodeState::Draining;
+        let draining = || is_draining.then(|| format!("node {id} is draining"));
+        let full = || {
+            node.is_full()
+                .then(|| format!("the disk of node {id} is nearly full"))
+        };
+        obstacle(&self.picture.settings, id, node)
+            .or_else(draining)
+            .or_else(full)
+    }
+
+    /// Whoever keeps the replicas apart best, and then has the fewest.
+    fn best(&self, leaving: Option<u64>) -> Result<u64, OrderError> {
+        let nodes = self.picture.nodes.iter();
+        let able = nodes
+            .clone()
+            .filter(|(id, node)| self.unfit_to_host(**id, node).is_none());
+        let best = able.min_by_key(|(id, node)| {
+            let ranges = self.picture.ranges.values();
+            let replicas = ranges.filter(|range| range.homes.contains(id)).count();
+            (
+                !node.unfit.is_empty(),
+                self.crowding(node, leaving),
+                replicas,
+                **id,
+            )
+        });
+        best.map(|(id, _)| *id).ok_or_else(|| {
+            let others =
+                nodes.filter(|(id, node)| !self.range.homes.contains(id) && node.state != NodeState::Left);
+            let why: Vec<String> = others
+                .filter_map(|(id, node)| self.unfit_to_host(*id, node))
+                .collect();
+            conflict(format!(
+                "no other node can have a replica of range {}{}",
+                self.id,
+                aside(&why)
+            ))
+            .hint("add a node first (`flotilla start --join`)")
+        })
+    }
+
+    /// With how many of the replicas that stay the node shares each label that should differ.
+    fn crowding(&self, node: &Node, leaving: Option<u64>) -> Vec<usize> {
+        let homes = self.range.homes.iter().filter(|home| Some(**home) != leaving);
+        let homes: Vec<&Node> = homes.filter_map(|home| self.picture.nodes.get(home)).collect();
+        let shared = |label: &String| {
+            let value = node.labels.get(label);
+            homes
+                .iter()
+                .filter(|home| value.is_some() && home.labels.get(label) == value)
+                .count()
+        };
+        self.picture.settings.spread.iter().map(shared).collect()
+    }
+
+    /// The replica's node that leads the fewest ranges, but for the one that leads this one.
+    fn heir(&self) -> Result<u64, OrderError> {
+        let homes = self.range.homes.iter().copied();
+        let others: Vec<u64> = homes.filter(|home| self.range.leader != Some(*home)).collect();
+        let able = others.iter().filter(|home| self.unfit_to_lead(**home).is_none());
+        let leads = |home: u64| {
+            let ranges = self.picture.ranges.values();
+            ranges.filter(|range| range.leader == Some(home)).count()
+        };
+        able.copied()
+            .min_by_key(|home| (leads(*home), *home))
+            .ok_or_else(|| {
+                let why: Vec<String> = others
+                    .iter()
+                    .filter_map(|home| self.unfit_to_lead(*home))
+                    .collect();
+                conflict(format!("no other node can lead range {}{}", self.id, aside(&why)))
+            })
+    }
+
+    fn unfit_to_lead(&self, id: u64) -> Option<String> {
+        let node = self.picture.nodes.get(&id)?;
+        match node.state {
+            _ if !is_up(self.picture, id) => Some(format!("node {id} is down")),
+            _ if self.range.learners.contains(&id) => Some(format!("the replica on node {id} does not vote")),
+            _ if self.range.barred.contains(&id) => Some(format!("the replica on node {id} is barred")),
+            NodeState::Joined if node.unfit.is_empty() => None,
+            NodeState::Joined => Some(format!("node {id} should lead nothing: {}", node.unfit)),
+            state => Some(format!("node {id} is {state}")),
+        }
+    }
+}

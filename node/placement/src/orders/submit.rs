@@ -1,0 +1,141 @@
+//! Submits an order: checks it against a picture, and sends it with the condition that the picture still holds.
+//! If another order came first, it is checked again. The command line, the node and the simulator share this.
+
+use super::conditions::condition_for;
+use super::{BY_HAND, Decision, ErrorKind, Order, OrderError, refusal, weigh};
+use crate::picture::Picture;
+use flotilla_meta::{Answer, Command, Ending, Failed, NodeState, Refused};
+use multiraft::NodeId;
+
+/// The number of times that an order is checked before it fails. An attempt is repeated only after a conflicting
+/// change, so this many simultaneous orders all get an answer. Waiting between attempts would not help.
+const ATTEMPTS_MAX: usize = 200;
+
+/// The connection to the meta group.
+pub trait Channel {
+    /// A refused order, or a failed request.
+    type Error: From<OrderError>;
+
+    /// Returns the current picture.
+    fn picture(&self) -> impl Future<Output = Result<Picture, Self::Error>>;
+
+    /// Returns the meta group's answer, or `None` if the command was not sent because a node is too old for it.
+    fn send(&self, command: &Command) -> impl Future<Output = Result<Option<Answer>, Self::Error>>;
+
+    /// Writes a refusal to the journal. Errors are ignored, because the operator gets the refusal in any case.
+    fn record(&self, refusal: &Command) -> impl Future<Output = ()> {
+        async move { drop(self.send(refusal).await) }
+    }
+}
+
+/// An order that was applied, or that had nothing to change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Submitted {
+    /// The result of the last check.
+    pub decision: Decision,
+    /// The ID of the operation that the order began.
+    pub operation: Option<u64>,
+}
+
+/// Checks `order` and has the meta group apply it.
+///
+/// # Errors
+/// Fails if the order is refused in the latest picture, or if a request fails.
+pub async fn submit<C: Channel>(channel: &C, order: &Order) -> Result<Submitted, C::Error> {
+    let mut conflict = String::new();
+    for _ in 0..ATTEMPTS_MAX {
+        let picture = channel.picture().await?;
+        let decision = match weigh(&picture, order) {
+            Ok(decision) => decision,
+            Err(why) => {
+                channel.record(&refusal(&picture, order, &why)).await;
+                return Err(why.into());
+            }
+        };
+        let answer = match &decision.command {
+            Some(command) => send_checked(channel, &picture, command).await?,
+            None => Answer::Done,
+        };
+        match answer {
+            Answer::Refused(why @ (Refused::Changed(_) | Refused::Stale { .. } | Refused::Busy { .. })) => {
+                conflict = why.to_string();
+            }
+            answer => {
+                let operation = operation_of(answer)?;
+                return Ok(Submitted { decision, operation });
+            }
+        }
+    }
+    let why = format!("the order conflicted with other changes {ATTEMPTS_MAX} times; last: {conflict}");
+    let failure = OrderError::new(ErrorKind::TimedOut, why).hint("nothing was changed; give the order again");
+    Err(failure.into())
+}
+
+/// Sends `command` with its condition, or without it while some node has an older version.
+async fn send_checked<C: Channel>(
+    channel: &C,
+    picture: &Picture,
+    command: &Command,
+) -> Result<Answer, C::Error> {
+    let conditional = command.only_if(condition_for(picture, command));
+    let answer = match (channel.send(&conditional).await?, command) {
+        (Some(answer), _) => Some(answer),
+        (None, Command::Stay { node }) => stay_in_steps(channel, *node).await?,
+        (None, _) => channel.send(command).await?,
+    };
+    answer.ok_or_else(|| OrderError::new(ErrorKind::Failed, Failed::Outdated.to_string()).into())
+}
+
+/// Does what `Command::Stay` does, with commands that older nodes know.
+async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<Answer>, C::Error> {
+    let stay = Command::SetNode {
+        node,
+        state: NodeState::Joined,
+        reason: BY_HAND.to_owned(),
+    };
+    let answer = channel.send(&stay).await?;
+    if answer != Some(Answer::Done) {
+        return Ok(answer);
+    }
+    for operation in channel.picture().await?.running {
+        if operation.planned.takes_replica_off(node) {
+            let cancel = Command::End {
+                id: operation.id,
+                ending: Ending::Cancelled,
+                reason: format!("an operator cancelled the decommission of node {}", node.0),
+            };
+            // A refusal means that the operation has ended already.
+            channel.send(&cancel).await?;
+        }
+    }
+    Ok(answer)
+}
+
+/// Returns the ID of the operation that the answer to an order reports, if it reports one.
+///
+/// # Errors
+/// Fails with the matching exit code if the meta group refused the order.
+pub fn operation_of(answer: Answer) -> Result<Option<u64>, OrderError> {
+    match answer {
+        Answer::Begun(id) => Ok(Some(id)),
+        Answer::Done => Ok(None),
+        Answer::Refused(refused) => Err(OrderError::new(kind_of(&refused), refused.to_string())),
+        _ => Err(OrderError::new(
+            ErrorKind::Failed,
+            Failed::NotUnderstood.to_string(),
+        )),
+    }
+}
+
+fn kind_of(refused: &Refused) -> ErrorKind {
+    match refused {
+        Refused::UnknownNode { .. } | Refused::NoSuchOperation { .. } => ErrorKind::NotFound,
+        Refused::Busy { .. }
+        | Refused::Stale { .. }
+        | Refused::Changed(_)
+        | Refused::Ended { .. }
+        | Refused::Left { .. }
+        | Refused::Unfit(_) => ErrorKind::Conflict,
+        _ => ErrorKind::Failed,
+    }
+}

@@ -1,0 +1,68 @@
+//! Decides what is moved next: first what must be (`repair.rs`), then what evens out the load (`even.rs`).
+//!
+//! *A majority is never at stake.* A live replica goes only when another live node takes its place, or when the range has more than it
+//! should and all are there. A range without a majority cannot change at all, and is reported.
+
+pub(crate) mod even;
+pub(crate) mod repair;
+
+use crate::board::Board;
+use crate::picture::Picture;
+use crate::words;
+use flotilla_meta::Planned;
+use serde::Serialize;
+
+/// What should be begun now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Plan {
+    /// Operations, the most urgent first.
+    pub steps: Vec<Planned>,
+    /// So many of them, the first ones, must be. The others only balance: replicas that they move count as `Range::moves`.
+    pub repairs: usize,
+    /// What should be done and cannot.
+    pub blocked: Vec<Blocked>,
+}
+
+/// A range for which something should be done and cannot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Blocked {
+    /// The range.
+    pub range: u64,
+    /// What, and why not.
+    pub why: String,
+}
+
+/// The next operations, from nothing but the picture.
+pub fn plan(picture: &Picture) -> Plan {
+    let mut plan = Plan::default();
+    if !picture.hold.is_empty() {
+        return plan;
+    }
+    let mut board = Board::of(picture);
+    let are_begun = repair::repair(&mut board, &mut plan);
+    plan.repairs = plan.steps.len();
+    if !picture.settings.is_paused {
+        if are_begun {
+            even::replicas(&mut board, &mut plan);
+        }
+        even::leaders(&mut board, &mut plan);
+    }
+    plan
+}
+
+impl Plan {
+    /// Adds a step, with what was known and why.
+    pub(crate) fn begin(&mut self, board: &mut Board<'_>, step: Planned, inputs: String, reason: String) {
+        let step = Planned {
+            inputs: words::cut(inputs),
+            reason: words::cut(reason),
+            ..step
+        };
+        board.begin(&step);
+        self.steps.push(step);
+    }
+
+    pub(crate) fn block(&mut self, range: u64, why: String) {
+        self.blocked.push(Blocked { range, why });
+    }
+}

@@ -1,0 +1,286 @@
+//! Evens out the load: replicas first, then who leads. Each step takes from the node that has most what makes the greatest difference, and
+//! `score.rs` says why that ends.
+
+use super::Plan;
+use super::repair::alternatives;
+use crate::board::{Board, Load, MOVES_MAX, Placed, Site, TRANSFERS_MAX};
+use crate::score::{PARTS, Place, Weight, gain, is_ahead, is_worth_it};
+use crate::words;
+use flotilla_meta::OperationKind;
+use multiraft::{GroupId, NodeId};
+use std::cmp::Reverse;
+
+/// A range that was moved so often within an hour stays: moving it does not help.
+pub(crate) const MOVES_OF_A_RANGE_MAX: u32 = 3;
+
+/// How much is gained, by which range, and who takes it.
+type Best = Option<(i128, usize, usize)>;
+
+/// Moves replicas from nodes that have much to nodes that have little.
+pub(crate) fn replicas(board: &mut Board<'_>, plan: &mut Plan) {
+    let load = |node: &Site<'_>| node.replicas;
+    let average = board.average(|node| node.may_take, load);
+    let mut stuck = vec![false; board.ranges.len()];
+    // A node whose disk is full is the first that needs relief.
+    let gives =
+        |site: &Site<'_>| site.may_lead || (site.is_live && site.flaw.is_none() && site.node.is_full());
+    let (mut held, mut done) = (
+        None,
+        board.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>(),
+    );
+    while board.moves < MOVES_MAX {
+        let takers = takers(board);
+        let Some(least) = takers.iter().map(|takers| takers.least).reduce(Weight::least) else {
+            break;
+        };
+        let Some(from) = next(board, &done, (&least, &average), load) else {
+            break;
+        };
+        let held = &held.get_or_insert_with(|| whole(board))[from];
+        let best = match board.nodes[from].can_send() {
+            true => best_move(board, from, held, &takers, (&least, &average), &mut stuck),
+            false => None,
+        };
+        let Some((_, at, to)) = best else {
+            done[from] = true;
+            continue;
+        };
+        let (inputs, reason) = describe(board, at, [from, to], ("replicas", load), &average);
+        let inputs = inputs + &alternatives(board, at, from, to);
+        let from = NodeId(board.nodes[from].id);
+        let step = board.planned(at, OperationKind::MoveReplica { from }, to);
+        plan.begin(board, step, inputs, reason);
+    }
+    for (at, _) in stuck.iter().enumerate().filter(|(_, is_stuck)| **is_stuck) {
+        plan.block(board.ranges[at].id, restless(board.ranges[at].range.moves));
+    }
+}
+
+/// Lets nodes that lead little lead more.
+pub(crate) fn leaders(board: &mut Board<'_>, plan: &mut Plan) {
+    let load = |node: &Site<'_>| node.leaders;
+    let average = board.average(|node| node.may_lead, load);
+    let nodes = 0..board.nodes.len();
+    let nodes: Vec<usize> = nodes.filter(|node| board.nodes[*node].may_lead).collect();
+    let (mut led, mut done) = (
+        None,
+        board.nodes.iter().map(|site| !site.may_lead).collect::<Vec<_>>(),
+    );
+    while board.transfers < TRANSFERS_MAX {
+        let least = least(board, nodes.iter(), load);
+        let Some(from) = next(board, &done, (&least, &average), load) else {
+            break;
+        };
+        let led = &led.get_or_insert_with(|| led_by(board))[from];
+        let Some((_, at, to)) = best_transfer(board, from, led, &average) else {
+            done[from] = true;
+            continue;
+        };
+        let (inputs, reason) = describe(board, at, [from, to], ("leaders", load), &average);
+        let inputs = inputs + &other_heirs(board, at, [from, to]);
+        let step = board.planned(at, OperationKind::TransferLeader, to);
+        plan.begin(board, step, inputs, reason);
+    }
+}
+
+/// The node that has most of those that have clearly more than others, and could still give something away. Nodes that should lead nothing
+/// do so by themselves, and others lose what they have to repairs.
+fn next(
+    board: &Board<'_>,
+    done: &[bool],
+    (least, average): (&Weight, &Weight),
+    load: fn(&Site<'_>) -> Load,
+) -> Option<usize> {
+    let nodes = (0..board.nodes.len()).filter(|node| !done[*node]);
+    let givers = nodes.filter(|node| is_ahead(&load(&board.nodes[*node]).weight, least, average));
+    givers.max_by_key(|node| (load(&board.nodes[*node]).weight.total(), Reverse(*node)))
+}
+
+/// The least that any of the nodes has, of each part. No node can take anything with a greater gain than one that had only this.
+fn least<'n>(
+    board: &Board<'_>,
+    nodes: impl Iterator<Item = &'n usize>,
+    load: fn(&Site<'_>) -> Load,
+) -> Weight {
+    let weights = nodes.map(|node| load(&board.nodes[*node]).weight);
+    weights.reduce(Weight::least).unwrap_or_default()
+}
+
+/// Nodes in one place that replicas may come to now.
+struct Takers {
+    place: Place,
+    nodes: Vec<usize>,
+    /// The least that any of them has, of each part.
+    least: Weight,
+}
+
+fn takers(board: &Board<'_>) -> Vec<Takers> {
+    let open = |nodes: &[usize]| -> Vec<usize> {
+        let nodes = nodes.iter().copied();
+        nodes.filter(|node| board.nodes[*node].can_receive()).collect()
+    };
+    let places = board.places.iter().map(|(place, nodes)| (*place, open(nodes)));
+    let places = places.filter(|(_, nodes)| !nodes.is_empty());
+    let takers = places.map(|(place, nodes)| Takers {
+        place,
+        least: least(board, nodes.iter(), |node| node.replicas),
+        nodes,
+    });
+    takers.collect()
+}
+
+/// Ranges that can do without being looked after, by node that has a replica.
+fn whole(board: &Board<'_>) -> Vec<Vec<usize>> {
+    let mut held = vec![Vec::new(); board.nodes.len()];
+    for (at, placed) in board.ranges.iter().enumerate() {
+        let is_whole = placed.homes.len() >= board.wanted(at) && board.live(at) == placed.homes.len();
+        if is_whole && board.may_balance(at) {
+            placed.homes.iter().for_each(|home| held[*home].push(at));
+        }
+    }
+    held
+}
+
+/// Ranges whose leader may change, by node that leads. The meta group's stays: the scheduler runs there, and would forget for how long
+/// ranges have been cold.
+fn led_by(board: &Board<'_>) -> Vec<Vec<usize>> {
+    let mut led = vec![Vec::new(); board.nodes.len()];
+    for (at, placed) in board.ranges.iter().enumerate() {
+        let has_majority = board.live(at) * 2 > placed.homes.len();
+        let may_change = board.may_balance(at) && has_majority && GroupId(placed.id) != GroupId::META;
+        if let Some(leader) = placed.leader.filter(|_| may_change) {
+            led[leader].push(at);
+        }
+    }
+    led
+}
+
+/// The replica whose move helps most. Those that would go if they had not been moved so often are marked.
+fn best_move(
+    board: &Board<'_>,
+    from: usize,
+    held: &[usize],
+    takers: &[Takers],
+    (least, average): (&Weight, &Weight),
+    stuck: &mut [bool],
+) -> Best {
+    let giver = &board.nodes[from];
+    let has = &giver.replicas.weight;
+    let mut best: Best = None;
+    for &at in held.iter().filter(|at| !board.ranges[**at].is_busy) {
+        let Placed {
+            replica,
+            homes,
+            range,
+            ..
+        } = &board.ranges[at];
+        let gain_with = |taker: &Weight, best: &Best| {
+            let gain = gain(has, taker, replica);
+            let is_better = gain > best.map_or(0, |(gain, ..)| gain);
+            (is_better && is_worth_it(has, taker, replica, average)).then_some(gain)
+        };
+        // Few ranges are worth a look at each place, and few of those at each node.
+        if gain_with(least, &best).is_none() {
+            continue;
+        }
+        let crowd = board.crowd(at, from, giver.place);
+        let is_open = |takers: &&Takers| board.crowd(at, from, takers.place) <= crowd;
+        for Takers { nodes, least, .. } in takers.iter().filter(is_open) {
+            if gain_with(least, &best).is_none() {
+                continue;
+            }
+            for &to in nodes.iter().filter(|node| !homes.contains(node)) {
+                match gain_with(&board.nodes[to].replicas.weight, &best) {
+                    Some(gain) if range.moves < MOVES_OF_A_RANGE_MAX => best = Some((gain, at, to)),
+                    Some(_) => stuck[at] = true,
+                    None => {}
+                }
+            }
+        }
+    }
+    best
+}
+
+/// The leader whose change helps most.
+fn best_transfer(board: &Board<'_>, from: usize, led: &[usize], average: &Weight) -> Best {
+    let has = &board.nodes[from].leaders.weight;
+    let mut best: Best = None;
+    for &at in led.iter().filter(|at| !board.ranges[**at].is_busy) {
+        let placed = &board.ranges[at];
+        for &heir in placed.homes.iter().filter(|home| can_lead(board, at, **home)) {
+            let taker = &board.nodes[heir].leaders.weight;
+            let gain = gain(has, taker, &placed.lead);
+            let is_better = heir != from && gain > best.map_or(0, |(gain, ..)| gain);
+            if is_better && is_worth_it(has, taker, &placed.lead, average) {
+                best = Some((gain, at, heir));
+            }
+        }
+    }
+    best
+}
+
+fn can_lead(board: &Board<'_>, at: usize, home: usize) -> bool {
+    board.nodes[home].may_lead && board.votes(at, home) && board.answers(at, home)
+}
+
+/// Who else could have led, and what spoke against it.
+fn other_heirs(board: &Board<'_>, at: usize, named: [usize; 2]) -> String {
+    let others = board.ranges[at].homes.iter().filter(|home| !named.contains(home));
+    words::alternatives(others.map(|home| {
+        let site = &board.nodes[*home];
+        match can_lead(board, at, *home) {
+            true => format!(
+                "node {} leads {}",
+                site.id,
+                words::count(site.leaders.count, "range")
+            ),
+            false => format!("node {} cannot lead it now", site.id),
+        }
+    }))
+}
+
+/// The name of what is balanced, and how to read it from a node.
+type Measure = (&'static str, fn(&Site<'_>) -> Load);
+
+/// Returns the inputs and the reason of a step from one node to another.
+fn describe(
+    board: &Board<'_>,
+    at: usize,
+    [from, to]: [usize; 2],
+    (what, load): Measure,
+    average: &Weight,
+) -> (String, String) {
+    let range = board.ranges[at].range;
+    let (from, to) = (&board.nodes[from], &board.nodes[to]);
+    let (giver, taker) = (load(from).weight, load(to).weight);
+    let ahead = |part: &usize| giver.parts[*part] - taker.parts[*part];
+    let part = (0..PARTS.len()).max_by_key(ahead).unwrap_or_default();
+    let beside = |weight: &Weight| words::beside(weight.parts[part], average.parts[part]);
+    let inputs = format!(
+        "the range holds {} and serves {} requests per second",
+        words::size(range.bytes),
+        range.requests
+    );
+    let (giver_id, taker_id) = (from.id, to.id);
+    let reason = match part {
+        0 => format!(
+            "{what}: node {giver_id} has {}, node {taker_id} has {}",
+            load(from).count,
+            load(to).count
+        ),
+        _ => format!(
+            "{what} by {}: node {giver_id} has {}, node {taker_id} has {}",
+            PARTS[part],
+            beside(&giver),
+            beside(&taker)
+        ),
+    };
+    (inputs, reason)
+}
+
+fn restless(moves: u32) -> String {
+    format!(
+        "it was moved {moves} times within the last hour to balance the cluster, and stays where it is for now: its load changes faster \
+         than moves can follow"
+    )
+}

@@ -1,0 +1,274 @@
+//! What no plan may do, whatever the picture.
+
+use crate::board::{COMING_MAX, GOING_MAX, MOVES_MAX, SMALL_PER_REPLICA, TRANSFERS_MAX, cost};
+use crate::picture::{Health, Node, Picture, Range};
+use crate::plan::{Plan, plan};
+use crate::tests::{cluster, running};
+use crate::{explain_node, explain_range, forecast};
+use flotilla_meta::{NodeState, Operation, OperationKind, Planned, Settings};
+use multiraft::NodeId;
+use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Asserts what always holds of a plan.
+pub(crate) fn check(picture: &Picture, plan: &Plan) {
+    let mut busy: BTreeSet<u64> = picture
+        .running
+        .iter()
+        .map(|other| other.planned.group.0)
+        .collect();
+    for step in &plan.steps {
+        let range = step.group.0;
+        assert!(busy.insert(range), "two operations in range {range}");
+        check_step(picture, step);
+    }
+    check_limits(picture, plan);
+}
+
+fn is_live(picture: &Picture, node: u64) -> bool {
+    let node = picture.nodes.get(&node);
+    node.is_some_and(|node| node.health == Health::Live)
+}
+
+fn check_step(picture: &Picture, step: &Planned) {
+    let (range, node) = (&picture.ranges[&step.group.0], step.node.0);
+    let (comes, goes) = step.kind.changes(step.node);
+    let before: BTreeSet<u64> = range.homes.iter().copied().collect();
+    let mut after = before.clone();
+    after.retain(|home| Some(NodeId(*home)) != goes);
+    after.extend(comes.map(|node| node.0));
+    for homes in [&before, &after] {
+        let live = homes.iter().filter(|home| is_live(picture, **home)).count();
+        assert!(live * 2 > homes.len(), "{step:?} needs a majority: {range:?}");
+    }
+    assert!(
+        goes.is_none_or(|node| before.contains(&node.0)),
+        "{step:?}: {range:?}"
+    );
+    assert_eq!(before.contains(&node), comes.is_none(), "{step:?}: {range:?}");
+    assert_eq!(step.generation, range.generation);
+    for text in [&step.inputs, &step.reason] {
+        assert!(!text.is_empty() && text.len() < 1000, "{text}");
+    }
+    if step.kind == OperationKind::RemoveReplica {
+        let are_there = after.iter().all(|home| is_live(picture, *home));
+        assert!(
+            are_there || !is_live(picture, node),
+            "a live replica goes while another may be lost: {step:?}"
+        );
+    } else {
+        check_host(picture, step);
+    }
+}
+
+/// Who gets something may have it.
+fn check_host(picture: &Picture, step: &Planned) {
+    let node = &picture.nodes[&step.node.0];
+    let is_fit = node.unfit.is_empty() && node.health == Health::Live && node.state == NodeState::Joined;
+    assert!(is_fit, "{step:?} to {node:?}");
+    let mut required = picture.settings.require.iter();
+    let has_labels = required.all(|(name, value)| node.labels.get(name) == Some(value));
+    assert!(
+        has_labels || step.kind == OperationKind::TransferLeader,
+        "{step:?} to {node:?}"
+    );
+}
+
+/// What was under way before may be too much; what is new may not make it so.
+fn check_limits(picture: &Picture, plan: &Plan) {
+    let running = picture
+        .running
+        .iter()
+        .map(|operation| (false, &operation.planned));
+    let new = plan.steps.iter().map(|step| (true, step));
+    let mut counts: BTreeMap<(&str, u64), usize> = BTreeMap::new();
+    for (is_new, step) in running.chain(new) {
+        let (comes, goes) = step.kind.changes(step.node);
+        let goes = goes.filter(|node| is_live(picture, node.0));
+        let is_move = step.kind.changes(step.node) != (None, None);
+        let is_transfer = step.kind == OperationKind::TransferLeader;
+        let cost = cost(picture.ranges.get(&step.group.0));
+        let limits = [
+            (
+                comes.map(|node| ("to a node", node.0)),
+                cost,
+                COMING_MAX * SMALL_PER_REPLICA,
+            ),
+            (
+                goes.map(|node| ("from a node", node.0)),
+                cost,
+                GOING_MAX * SMALL_PER_REPLICA,
+            ),
+            (is_move.then_some(("moves", 0)), 1, MOVES_MAX),
+            (is_transfer.then_some(("transfers", 0)), 1, TRANSFERS_MAX),
+        ];
+        for (what, cost, most) in limits
+            .into_iter()
+            .filter_map(|(what, cost, most)| Some((what?, cost, most)))
+        {
+            let count = counts.entry(what).or_default();
+            assert!(*count < most || !is_new, "{count} {what:?}");
+            *count += cost;
+        }
+    }
+}
+
+/// Nodes in any state.
+fn nodes() -> impl Strategy<Value = Vec<Node>> {
+    let state = prop_oneof![
+        8 => Just(NodeState::Joined),
+        1 => Just(NodeState::Draining),
+        1 => Just(NodeState::Leaving),
+        1 => Just(NodeState::Left),
+        1 => Just(NodeState::Expected),
+    ];
+    let health = prop_oneof![
+        8 => Just(Health::Live),
+        1 => Just(Health::Silent(7)),
+        1 => Just(Health::Dead),
+    ];
+    let unfit = prop_oneof![9 => Just(""), 1 => Just("its disk is slow")];
+    let labels = prop::collection::btree_map("zone|rack", "[abc]", 0..3);
+    let node = (state, health, unfit, labels).prop_map(|(state, health, unfit, labels)| Node {
+        state,
+        health,
+        unfit: unfit.to_owned(),
+        labels,
+    });
+    prop::collection::vec(node, 1..12)
+}
+
+/// Ranges anywhere, also on nodes that nobody knows, with loads of any size.
+fn ranges() -> impl Strategy<Value = Vec<Range>> {
+    let load = || prop_oneof![9 => 0..1_u64 << 28, 1 => any::<u64>()];
+    let homes = prop::collection::btree_set(1..12_u64, 0..7);
+    let range = (homes, any::<prop::sample::Index>(), load(), load(), 0..5_u32);
+    let range = range.prop_map(|(homes, leader, bytes, requests, moves)| {
+        let homes: Vec<u64> = homes.into_iter().collect();
+        Range {
+            leader: (!homes.is_empty()).then(|| *leader.get(&homes)),
+            homes,
+            bytes,
+            requests,
+            moves,
+            ..Range::default()
+        }
+    });
+    prop::collection::vec(range, 0..40)
+}
+
+fn operations() -> impl Strategy<Value = Vec<Operation>> {
+    let nodes = || 1..12_u64;
+    let operations = prop::collection::btree_map(1..40_u64, (nodes(), nodes(), 0..5_usize), 0..6);
+    operations.prop_map(|operations| {
+        let operations = operations.into_iter().map(|(range, (node, from, kind))| {
+            let from = NodeId(from);
+            let kinds = [
+                OperationKind::AddReplica,
+                OperationKind::SplitRange,
+                OperationKind::RemoveReplica,
+                OperationKind::MoveReplica { from },
+                OperationKind::TransferLeader,
+            ];
+            running(kinds[kind], range, node)
+        });
+        operations.collect()
+    })
+}
+
+fn settings() -> impl Strategy<Value = Settings> {
+    let replicas = prop::sample::select(vec![1, 3, 5, 7]);
+    let settings = (replicas, 0..3_usize, prop::bool::weighted(0.1), any::<bool>());
+    settings.prop_map(|(replicas, spread, requires, is_paused)| Settings {
+        replicas,
+        spread: ["zone", "rack"]
+            .into_iter()
+            .take(spread)
+            .map(str::to_owned)
+            .collect(),
+        require: requires
+            .then(|| ("rack".to_owned(), "a".to_owned()))
+            .into_iter()
+            .collect(),
+        is_paused,
+        ranges: 0,
+    })
+}
+
+fn pictures() -> impl Strategy<Value = Picture> {
+    (nodes(), ranges(), operations(), settings()).prop_map(|(nodes, ranges, running, settings)| Picture {
+        nodes: (1..).zip(nodes).collect(),
+        ranges: (1..).zip(ranges).collect(),
+        running,
+        settings,
+        ..Picture::default()
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(400))]
+
+    #[test]
+    fn no_plan_breaks_a_majority_a_limit_or_a_rule(picture in pictures()) {
+        let found = plan(&picture);
+        check(&picture, &found);
+        prop_assert_eq!(found, plan(&picture), "equal pictures, equal plans");
+    }
+
+    #[test]
+    fn every_plan_comes_to_an_end_and_never_has_two_replicas_on_one_node(picture in pictures()) {
+        let (steps, then, _) = forecast(&picture, 10_000);
+        prop_assert!(steps.len() < 2000, "{} steps", steps.len());
+        for range in then.ranges.values() {
+            prop_assert!(range.homes.windows(2).all(|pair| pair[0] < pair[1]), "{:?}", range);
+        }
+        prop_assert_eq!(plan(&then).steps, []);
+    }
+}
+
+// These look at a picture again and again.
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(60))]
+
+    #[test]
+    fn loads_that_are_measured_a_fifth_wrong_move_nothing_to_and_fro(
+        loads in prop::collection::vec((0..1_u64 << 28, 0..2000_u64), 8..60),
+        nodes in 3..9_u64,
+        zones in 1..4_u64,
+        noise in prop::collection::vec(prop::collection::vec(80..=120_u64, 60), 20),
+    ) {
+        let zones: Vec<String> = (0..nodes).map(|node| (node % zones).to_string()).collect();
+        let mut picture = cluster(&zones.iter().map(|zone| &zone[..]).collect::<Vec<_>>());
+        for (id, (bytes, _)) in (2..).zip(&loads) {
+            let homes: BTreeSet<u64> = (0..3).map(|at| (id + at) % nodes + 1).collect();
+            let (homes, bytes) = (homes.into_iter().collect::<Vec<_>>(), *bytes);
+            picture.ranges.insert(id, Range { leader: Some(homes[0]), homes, bytes, ..Range::default() });
+        }
+        let mut gone: BTreeSet<(u64, u64, u64)> = BTreeSet::new();
+        for (round, noise) in noise.into_iter().enumerate() {
+            for ((range, (_, requests)), noise) in picture.ranges.values_mut().zip(&loads).zip(noise) {
+                (range.requests, range.moves) = (requests * noise / 100, 0);
+            }
+            let (steps, then, _) = forecast(&picture, 10_000);
+            picture = then;
+            // At first it finds its balance.
+            for step in steps.iter().filter(|_| round > 0) {
+                if let OperationKind::MoveReplica { from } = step.kind {
+                    let (range, from, to) = (step.group.0, from.0, step.node.0);
+                    prop_assert!(!gone.contains(&(range, to, from)), "range {range}: {from} -> {to} again");
+                    gone.insert((range, from, to));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn everything_can_be_explained(picture in pictures()) {
+        for range in picture.ranges.keys() {
+            prop_assert!(explain_range(&picture, *range).is_some());
+        }
+        for node in picture.nodes.keys() {
+            prop_assert!(explain_node(&picture, *node).is_some());
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Connects the picture with the verdict on health: gives orders and explanations their verdict, and tells `flotilla status` when missing
+//! replicas will be back. Pure.
+
+use crate::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Replicas, Response, Verdict, impairment, judge,
+    zone_of,
+};
+use crate::picture::{answers, is_up};
+use crate::words::counted;
+use crate::{Health, Picture, Range, plan};
+use flotilla_meta::NodeState;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the verdict for the picture's survey. The states of the nodes and the rules come from the picture, because an order is made
+/// conditional on those.
+pub(crate) fn verdict(picture: &Picture) -> Verdict {
+    let mut facts = picture
+        .facts
+        .as_deref()
+        .cloned()
+        .unwrap_or_else(|| presumed_facts(picture));
+    for (id, node) in &picture.nodes {
+        facts.nodes.entry(*id).or_default().state = node.state;
+    }
+    (facts.replicas, facts.is_confirmed) = (picture.settings.replicas, true);
+    judge(facts)
+}
+
+/// Returns the ranges that would stop without each zone, judged by their placement alone. All nodes are presumed to
+/// work, so that a drain or an outage does not hide a lasting change.
+pub(crate) fn zone_dependence(picture: &Picture) -> BTreeMap<String, Vec<u64>> {
+    let mut ideal = picture.clone();
+    ideal.facts = None;
+    ideal.nodes.retain(|_, node| node.state != NodeState::Left);
+    for node in ideal.nodes.values_mut() {
+        (node.state, node.health) = (NodeState::Joined, Health::Live);
+        node.unfit.clear();
+    }
+    ideal.ranges.values_mut().for_each(|range| range.barred.clear());
+    verdict(&ideal).zones
+}
+
+/// Returns the facts for a picture without a survey, such as that of a forecast. Live nodes are presumed to reach each other and to have
+/// caught up, and one of them is presumed to lead each range.
+fn presumed_facts(picture: &Picture) -> Facts {
+    let live: BTreeSet<u64> = picture
+        .nodes
+        .keys()
+        .copied()
+        .filter(|id| is_up(picture, *id))
+        .collect();
+    let leader = |range: &Range| range.voters().find(|home| answers(picture, range, *home));
+    let replicas = |range: &Range| Replicas {
+        voters: range.voters().collect(),
+        learners: range.learners.iter().copied().collect(),
+        ..Replicas::default()
+    };
+    let ranges = || picture.ranges.iter();
+    let nodes = picture.nodes.iter().map(|(&id, node)| {
+        let led = ranges().filter(|(_, range)| leader(range) == Some(id));
+        let barred = ranges().filter(|(_, range)| range.barred.contains(&id));
+        let report = NodeReport {
+            links: live.clone(),
+            impairment: impairment(&node.unfit),
+            barred: barred.map(|(id, _)| *id).collect(),
+            led: LedRanges::group(led.map(|(id, range)| ((*id, 0), replicas(range)))),
+            ..NodeReport::default()
+        };
+        let facts = NodeFacts {
+            zone: zone_of(&node.labels, &picture.settings),
+            response: if live.contains(&id) {
+                Response::Report(report)
+            } else {
+                Response::Unreachable
+            },
+            ..NodeFacts::default()
+        };
+        (id, facts)
+    });
+    Facts {
+        nodes: nodes.collect(),
+        ranges: RangeHomes::group(ranges().map(|(id, range)| (*id, range.homes.iter().copied().collect()))),
+        is_paused: picture.settings.is_paused,
+        ..Facts::default()
+    }
+}
+
+/// Says when the missing replicas will be back. Returns `None` if none is missing, or if no repair is needed or possible.
+pub fn outlook(picture: &Picture, verdict: &Verdict) -> Option<String> {
+    let (counts, mut down) = (verdict.counts(), verdict.nodes_down());
+    down.retain(|id| !picture.maintenance.contains_key(id));
+    if counts.short == 0 || counts.no_majority > 0 || !picture.hold.is_empty() {
+        return None;
+    }
+    let running = picture.running.iter().map(|operation| &operation.planned);
+    let coming = running.filter(|planned| planned.kind.changes(planned.node).0.is_some());
+    if let count @ 1.. = coming.count() {
+        return Some(format!(
+            "{} under way (`flotilla ops ls`)",
+            counted(count, "new replica")
+        ));
+    }
+    let (mut then, mut seconds) = (picture.clone(), 0);
+    for (_, node) in then.nodes.iter_mut().filter(|(id, _)| down.contains(id)) {
+        seconds = seconds.max(match node.health {
+            Health::Live => picture.dead_after,
+            Health::Silent(silent) => picture.dead_after.saturating_sub(silent),
+            Health::Dead => 0,
+        });
+        node.health = Health::Dead;
+    }
+    let plan = plan(&then);
+    match (plan.repairs, plan.blocked.len()) {
+        (0, 0) => None,
+        (0, _) => Some("no other node can take what is missing (`flotilla balance plan`)".to_owned()),
+        _ if seconds == 0 => Some("what is missing is replaced now".to_owned()),
+        _ => Some(format!("what is not back in {seconds} s is replaced")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::orders::{Order, Wish, weigh};
+    use crate::testing::{cluster, put_down};
+    use flotilla_meta::fault::{Fault, described};
+
+    fn text(picture: &Picture) -> String {
+        let verdict = verdict(picture);
+        let parts = [verdict.replicas_text()]
+            .into_iter()
+            .chain(outlook(picture, &verdict));
+        parts.collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn a_whole_cluster_says_how_many_nodes_may_stop() {
+        assert_eq!(
+            text(&cluster(3, 3)),
+            "4 ranges with 3 of 3 replicas; any one node may stop"
+        );
+        let mut five = cluster(5, 5);
+        five.settings.replicas = 5;
+        assert_eq!(text(&five), "4 ranges with 5 of 5 replicas; any 2 nodes may stop");
+        assert_eq!(
+            text(&cluster(1, 1)),
+            "4 ranges with 1 of 3 replicas; no node may stop"
+        );
+        assert_eq!(text(&Picture::default()), "no range is known yet");
+    }
+
+    #[test]
+    fn a_replica_on_a_full_disk_is_not_counted_on() {
+        let mut picture = cluster(3, 3);
+        picture.nodes.get_mut(&3).unwrap().unfit = described(Fault::FullDisk as u8);
+        assert_eq!(
+            text(&picture),
+            "4 ranges with 3 of 3 replicas; disk space is short on node 3; nodes 1, 2 must not stop"
+        );
+        let drain = |node| {
+            weigh(
+                &picture,
+                &Order::Node {
+                    node,
+                    wish: Wish::Drain,
+                },
+            )
+        };
+        let why = drain(1).expect_err("writes would stop").message;
+        assert!(why.contains("node 3 is short of disk space"), "{why}");
+        assert!(drain(3).is_ok());
+    }
+
+    #[test]
+    fn what_is_missing_and_who_must_stay_is_named() {
+        let mut picture = cluster(3, 3);
+        put_down(&mut picture, 3);
+        assert_eq!(
+            text(&picture),
+            "4 ranges with 2 of 3 replicas; node 3 is down; no node may stop; no other node can take what is missing (`flotilla balance plan`)"
+        );
+        put_down(&mut picture, 2);
+        assert_eq!(
+            text(&picture),
+            "4 ranges with 1 of 3 replicas; nodes 2, 3 are down; no majority in ranges 1 (the meta group), 2, 3, 4, 5"
+        );
+        let mut picture = cluster(5, 3);
+        put_down(&mut picture, 5);
+        picture.dead_after = 300;
+        picture
+            .ranges
+            .values_mut()
+            .for_each(|range| range.homes = vec![1, 2, 3]);
+        picture.ranges.get_mut(&2).unwrap().homes = vec![1, 2, 5];
+        assert_eq!(
+            text(&picture),
+            "3 ranges with 3 of 3 replicas, 1 with 2; node 5 is down; nodes 1, 2 must not stop; what is not back in 291 s is replaced"
+        );
+    }
+}

@@ -1,0 +1,92 @@
+//! How nodes, sizes and shares are named in reasons.
+
+use flotilla_meta::limits::TEXT_BYTES_MAX;
+use multiraft::GroupId;
+
+/// So many nodes of a list are named.
+const NAMED_MAX: usize = 8;
+const ALTERNATIVES_MAX: usize = 4;
+/// The meta group refuses longer texts; some bytes are for what is said around them.
+const LONGEST: usize = TEXT_BYTES_MAX - 64;
+
+/// `node 2`, `nodes 1, 2 and 3`.
+pub(crate) fn nodes(ids: impl IntoIterator<Item = u64>) -> String {
+    let ids: Vec<String> = ids.into_iter().map(|id| id.to_string()).collect();
+    match &ids[..] {
+        [] => "no node".to_owned(),
+        [id] => format!("node {id}"),
+        ids if ids.len() > NAMED_MAX => {
+            let more = ids.len() - NAMED_MAX;
+            format!("nodes {} and {more} more", ids[..NAMED_MAX].join(", "))
+        }
+        [first @ .., last] => format!("nodes {} and {last}", first.join(", ")),
+    }
+}
+
+/// `; alternatives: node 4 has 9 replicas, node 5 is leaving`: the first few.
+pub(crate) fn alternatives(others: impl Iterator<Item = String>) -> String {
+    match others.take(ALTERNATIVES_MAX).collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => "; alternatives: none".to_owned(),
+        some => format!("; alternatives: {some}"),
+    }
+}
+
+/// `1 replica`, `3 replicas`.
+pub(crate) fn count(count: usize, what: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {what}{plural}")
+}
+
+/// `64 MiB`.
+pub(crate) fn size(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"];
+    let fits = units.iter().enumerate().rev();
+    let mut fits = fits.map(|(at, unit)| (bytes >> (10 * (at + 1)), unit));
+    match fits.find(|(count, _)| *count > 0) {
+        Some((count, unit)) => format!("{count} {unit}"),
+        None => format!("{bytes} bytes"),
+    }
+}
+
+/// `12 % more than the average`.
+pub(crate) fn beside(weight: i64, average: i64) -> String {
+    if weight == 0 {
+        return "nothing".to_owned();
+    }
+    match weight.saturating_mul(100) / average.max(1) - 100 {
+        0 => "as much as the average".to_owned(),
+        more @ 1.. => format!("{more} % more than the average"),
+        less => format!("{} % less than the average", -less),
+    }
+}
+
+/// Cut if it is longer than the meta group takes.
+pub(crate) fn cut(mut text: String) -> String {
+    if text.len() > LONGEST {
+        let end = (0..=LONGEST - 3).rev().find(|end| text.is_char_boundary(*end));
+        text.truncate(end.unwrap_or_default());
+        text.push_str("...");
+    }
+    text
+}
+
+/// `node 2`, `nodes 2, 4`. Of a long list only the beginning is named.
+pub fn named(what: &str, ids: &[u64]) -> String {
+    let name = |id: &u64| match (what, GroupId(*id)) {
+        ("range", GroupId::META) => "1 (the meta group)".to_owned(),
+        _ => id.to_string(),
+    };
+    let names: Vec<String> = ids.iter().take(NAMED_MAX).map(name).collect();
+    let more = match ids.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let plural = if ids.len() == 1 { "" } else { "s" };
+    format!("{what}{plural} {}{more}", names.join(", "))
+}
+
+/// `1 range`, `3 ranges`.
+pub fn counted(count: usize, what: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {what}{plural}")
+}

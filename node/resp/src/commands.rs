@@ -1,0 +1,16 @@
+//! The Redis commands.
+//!
+//! Each family of commands has one file, which holds the rows that describe its commands and the functions
+//! that run them. A function parses the arguments of a `Call`, and either writes the reply or returns the
+//! requests that it needs. `table.rs` collects the rows of all families.
+
+pub(crate) mod bitmap;
+pub(crate) mod call;
+pub(crate) mod connection;
+pub(crate) mod help;
+pub(crate) mod keys;
+pub(crate) mod server;
+pub(crate) mod string;
+pub(crate) mod table;
+pub(crate) mod tools;
+pub(crate) mod transaction;

@@ -1,0 +1,316 @@
+//! The commands on keys of any type: existence, deadlines, walking.
+
+use super::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string};
+use super::string::{read_many, slices};
+use crate::fanout::cursors::ScanStep;
+use crate::fanout::draw::Draw;
+use crate::fanout::gather::{Gather, Join, Walk};
+use crate::fanout::part::keys_part;
+use crate::limits::{SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT, WALK_KEYS_MAX};
+use crate::protocol::reply::Refused;
+use crate::protocol::shape::{Shape, Unit, invalid_expire};
+use bytes::Bytes;
+use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
+use flotilla_kv::{Command, ExpireCondition, Lifetime, Query, Slice};
+use flotilla_service::Kind;
+
+pub(crate) fn del(call: &mut Call<'_>) -> Outcome {
+    if call.arguments.len() == 2 {
+        let key = Slice(call.argument(1));
+        return call.write(key.0, &Command::Delete { keys: vec![key] }, Shape::Plain);
+    }
+    let groups = call.keys_by_group();
+    let encode = |places: &[usize]| {
+        Command::Delete {
+            keys: slices(call, places),
+        }
+        .encode()
+    };
+    call.for_each_group(&groups, Kind::Write, encode, Join::Sum(0))
+}
+
+pub(crate) fn rename(call: &mut Call<'_>) -> Outcome {
+    rename_to(call, false, Shape::ExistingOk)
+}
+
+pub(crate) fn renamenx(call: &mut Call<'_>) -> Outcome {
+    rename_to(call, true, Shape::Existing)
+}
+
+fn rename_to(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
+    call.demand_together(call.argument(1), &call.spec.name.to_uppercase())?;
+    let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
+    call.write_several(key.0, &Command::Rename { key, to, absent }, shape)
+}
+
+pub(crate) fn copy(call: &mut Call<'_>) -> Outcome {
+    let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
+    let (mut replace, mut at) = (false, 3);
+    while at < call.arguments.len() {
+        if call.is(at, "replace") {
+            replace = true;
+            at += 1;
+        } else if call.is(at, "db") && at + 1 < call.arguments.len() {
+            call.demand_database(at + 1)?;
+            at += 2;
+        } else {
+            return Err(SYNTAX.into());
+        }
+    }
+    if key == to {
+        return Err("ERR source and destination objects are the same".into());
+    }
+    call.demand_together(key.0, "COPY")?;
+    call.demand_new_nodes()?;
+    call.write_several(key.0, &Command::Copy { key, to, replace }, Shape::Plain)
+}
+
+pub(crate) fn exists(call: &mut Call<'_>) -> Outcome {
+    if call.arguments.len() > LOOKED_KEYS_MAX {
+        return read_many(call, false);
+    }
+    let groups = call.keys_by_group();
+    let encode = |places: &[usize]| {
+        Query::Exists {
+            keys: slices(call, places),
+        }
+        .encode()
+    };
+    call.for_each_group(&groups, Kind::Read, encode, Join::Sum(0))
+}
+
+pub(crate) fn type_of(call: &mut Call<'_>) -> Outcome {
+    let key = Slice(call.argument(1));
+    call.read(key.0, &Query::Exists { keys: vec![key] }, Shape::TypeName)
+}
+
+/// Values are kept as they came, whatever they say: what Redis calls raw.
+pub(crate) fn object(call: &mut Call<'_>) -> Outcome {
+    let shape = match call.subcommand()? {
+        "help" => {
+            call.help();
+            return Ok(None);
+        }
+        "encoding" => Shape::TextIfPresent("raw"),
+        "freq" => Shape::ErrorIfPresent(NO_FREQUENCY.as_bytes().into()),
+        "idletime" => Shape::ErrorIfPresent(b"ERR idle times are not tracked".into()),
+        "refcount" => Shape::OneIfPresent,
+        other => unreachable!("{other} is in the table"),
+    };
+    let key = Slice(call.argument(2));
+    call.read(key.0, &Query::Exists { keys: vec![key] }, shape)
+}
+
+const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
+    switching between policies at runtime LRU and LFU data will take some time to adjust.";
+
+pub(crate) fn memory(call: &mut Call<'_>) -> Outcome {
+    if call.subcommand()? == "help" {
+        call.help();
+        return Ok(None);
+    }
+    for at in (3..call.arguments.len()).step_by(2) {
+        let has_samples = call.is(at, "samples") && at + 1 < call.arguments.len();
+        if !has_samples || call.integer(at + 1)? < 0 {
+            return Err(SYNTAX.into());
+        }
+    }
+    let key = Slice(call.argument(2));
+    call.read(key.0, &Query::Get { key }, Shape::Size(key.0.len()))
+}
+
+pub(crate) fn randomkey(call: &mut Call<'_>) -> Outcome {
+    let (draw, part) = Draw::new(&*call.node.service);
+    Ok(Some(Work::Many(vec![part], Gather::new(Join::Draw(draw)))))
+}
+
+pub(crate) fn expire(call: &mut Call<'_>) -> Outcome {
+    set_deadline(call, Unit::Seconds, Lifetime::After)
+}
+
+pub(crate) fn pexpire(call: &mut Call<'_>) -> Outcome {
+    set_deadline(call, Unit::Milliseconds, Lifetime::After)
+}
+
+pub(crate) fn expireat(call: &mut Call<'_>) -> Outcome {
+    set_deadline(call, Unit::Seconds, Lifetime::Until)
+}
+
+pub(crate) fn pexpireat(call: &mut Call<'_>) -> Outcome {
+    set_deadline(call, Unit::Milliseconds, Lifetime::Until)
+}
+
+fn set_deadline(call: &Call<'_>, unit: Unit, lifetime: fn(i64) -> Lifetime) -> Outcome {
+    let condition = expire_condition(call)?;
+    let amount = call.integer(2)?;
+    let factor = if unit == Unit::Seconds { 1000 } else { 1 };
+    let amount = amount
+        .checked_mul(factor)
+        .ok_or_else(|| invalid_expire(call.spec))?;
+    let key = call.argument(1);
+    let command = Command::Expire {
+        key: Slice(key),
+        lifetime: lifetime(amount),
+        condition,
+    };
+    call.write(key, &command, Shape::Plain)
+}
+
+fn expire_condition(call: &Call<'_>) -> Result<ExpireCondition, Refused> {
+    let mut condition = ExpireCondition::default();
+    for at in 3..call.arguments.len() {
+        match () {
+            () if call.is(at, "nx") => condition.none = true,
+            () if call.is(at, "xx") => condition.some = true,
+            () if call.is(at, "gt") => condition.later = true,
+            () if call.is(at, "lt") => condition.earlier = true,
+            () => {
+                let option = as_c_string(call.argument(at), usize::MAX);
+                return Err(Refused::quoting("ERR Unsupported option ", option, ""));
+            }
+        }
+    }
+    if condition.none && (condition.some || condition.later || condition.earlier) {
+        return Err("ERR NX and XX, GT or LT options at the same time are not compatible".into());
+    }
+    if condition.later && condition.earlier {
+        return Err("ERR GT and LT options at the same time are not compatible".into());
+    }
+    Ok(condition)
+}
+
+pub(crate) fn persist(call: &mut Call<'_>) -> Outcome {
+    let key = call.argument(1);
+    let command = Command::Expire {
+        key: Slice(key),
+        lifetime: Lifetime::Forever,
+        condition: ExpireCondition::default(),
+    };
+    call.write(key, &command, Shape::Plain)
+}
+
+pub(crate) fn ttl(call: &mut Call<'_>) -> Outcome {
+    ask_deadline(call, Shape::Remaining(Unit::Seconds))
+}
+
+pub(crate) fn pttl(call: &mut Call<'_>) -> Outcome {
+    ask_deadline(call, Shape::Remaining(Unit::Milliseconds))
+}
+
+pub(crate) fn expiretime(call: &mut Call<'_>) -> Outcome {
+    ask_deadline(call, Shape::Deadline(Unit::Seconds))
+}
+
+pub(crate) fn pexpiretime(call: &mut Call<'_>) -> Outcome {
+    ask_deadline(call, Shape::Deadline(Unit::Milliseconds))
+}
+
+fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
+    let key = call.argument(1);
+    call.read(key, &Query::Expiry { key: Slice(key) }, shape)
+}
+
+pub(crate) fn keys(call: &mut Call<'_>) -> Outcome {
+    let pattern = Bytes::copy_from_slice(call.argument(1));
+    let ranges = call.node.service.ranges();
+    let parts = ranges
+        .iter()
+        .map(|range| keys_part(range, &range.start, &pattern))
+        .collect();
+    Ok(Some(Work::Many(
+        parts,
+        Gather::new(Join::Keys {
+            pattern,
+            ranges,
+            keys: Vec::new(),
+        }),
+    )))
+}
+
+pub(crate) fn scan(call: &mut Call<'_>) -> Outcome {
+    let cursor = std::str::from_utf8(call.argument(1))
+        .ok()
+        .and_then(|text| text.parse::<u64>().ok());
+    let cursor = cursor.ok_or(Refused::from("ERR invalid cursor"))?;
+    let (mut pattern, mut examine, mut strings) = (None, SCAN_COUNT_DEFAULT, true);
+    for at in (2..call.arguments.len()).step_by(2) {
+        let has_value = at + 1 < call.arguments.len();
+        match () {
+            () if has_value && call.is(at, "count") => examine = scan_count(call, at + 1)?,
+            () if has_value && call.is(at, "match") => {
+                pattern = Some(Bytes::copy_from_slice(call.argument(at + 1)))
+            }
+            () if has_value && call.is(at, "type") => strings = call.is(at + 1, "string"),
+            () => return Err(SYNTAX.into()),
+        }
+    }
+    if !strings {
+        return empty_scan(call);
+    }
+    let node = call.node;
+    let (step, part) = ScanStep::new(cursor, pattern, examine, &node.cursors, &*node.service);
+    Ok(Some(Work::Many(
+        vec![part],
+        Gather::new(Join::Scan(Box::new(step))),
+    )))
+}
+
+fn scan_count(call: &Call<'_>, at: usize) -> Result<u32, Refused> {
+    let count = call.integer(at).map_err(|_| Refused::from(NOT_AN_INTEGER))?;
+    if count < 1 {
+        return Err(SYNTAX.into());
+    }
+    Ok(u32::try_from(count)
+        .unwrap_or(SCAN_EXAMINED_MAX)
+        .min(SCAN_EXAMINED_MAX))
+}
+
+/// No key has another type than string.
+fn empty_scan(call: &mut Call<'_>) -> Outcome {
+    let mut reply = call.reply();
+    reply.array(2);
+    reply.bulk(b"0");
+    reply.array(0);
+    Ok(None)
+}
+
+/// `FLOTILLA.SCAN start end [LIMIT n] [VALUES]`: keys in order over all ranges; an empty end is the end of the key space.
+pub(crate) fn walk(call: &mut Call<'_>) -> Outcome {
+    let (start, end) = (call.argument(1), call.argument(2));
+    let (mut limit, mut values, mut at) = (WALK_KEYS_DEFAULT, false, 3);
+    while at < call.arguments.len() {
+        if call.is(at, "values") {
+            values = true;
+            at += 1;
+        } else if call.is(at, "limit") && at + 1 < call.arguments.len() {
+            limit = walk_limit(call, at + 1)?;
+            at += 2;
+        } else {
+            return Err(SYNTAX.into());
+        }
+    }
+    for key in [start, end] {
+        call.check_key(key)?;
+    }
+    let service = &*call.node.service;
+    let walk = Walk {
+        end: (!end.is_empty()).then(|| Bytes::copy_from_slice(end)),
+        limit,
+        values,
+        layout: service.layout(),
+        rows: Vec::new(),
+        bytes: 0,
+        next: None,
+    };
+    let part = walk.part(start, service);
+    Ok(Some(Work::Many(
+        vec![part],
+        Gather::new(Join::Walk(Box::new(walk))),
+    )))
+}
+
+fn walk_limit(call: &Call<'_>, at: usize) -> Result<u32, Refused> {
+    let limit = u32::try_from(call.integer(at)?).ok();
+    let limit = limit.filter(|limit| (1..=WALK_KEYS_MAX).contains(limit));
+    limit.ok_or_else(|| format!("ERR LIMIT must be between 1 and {WALK_KEYS_MAX}").into())
+}

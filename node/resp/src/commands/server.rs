@@ -1,0 +1,232 @@
+//! The commands about the node and its data as a whole.
+
+use super::call::{Call, Outcome, SYNTAX, Work};
+use crate::fanout::counts::{Count, Info};
+use crate::fanout::flush::Flush;
+use crate::fanout::gather::{Gather, Join};
+use crate::fanout::part::count_part;
+use crate::node::COMPATIBLE_VERSION;
+use crate::protocol::reply::Refused;
+use flotilla_kv::feature_level::FENCING_LEVEL;
+use flotilla_kv::glob;
+use std::fmt::Write;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+pub(crate) fn dbsize(call: &mut Call<'_>) -> Outcome {
+    let ranges = call.node.service.ranges();
+    let parts = ranges.iter().map(count_part).collect();
+    Ok(Some(Work::Many(
+        parts,
+        Gather::new(Join::Count(Count::new(ranges))),
+    )))
+}
+
+pub(crate) fn flush(call: &mut Call<'_>) -> Outcome {
+    match call.arguments.len() {
+        1 => {}
+        2 if call.is(1, "sync") || call.is(1, "async") => {}
+        _ => return Err(SYNTAX.into()),
+    }
+    if !call.node.options.allow_flush {
+        let name = call.spec.name.to_uppercase();
+        return Err(
+            format!("NOPERM {name} is switched off on this node: set resp.allow_flush to allow it").into(),
+        );
+    }
+    // Without a fence, the first attempt could arrive after the reply and delete later writes.
+    let retry_time = match call.node.service.allows(FENCING_LEVEL) {
+        true => call.node.options.request_timeout,
+        false => Duration::ZERO,
+    };
+    let (flush, parts) = Flush::new(call.node.service.ranges(), retry_time);
+    Ok(Some(Work::Many(parts, Gather::new(Join::Flush(flush)))))
+}
+
+pub(crate) fn info(call: &mut Call<'_>) -> Outcome {
+    let wanted = |section: &str| {
+        let names = ["all", "everything", "default", section];
+        call.arguments.len() == 1
+            || (1..call.arguments.len()).any(|at| names.iter().any(|name| call.is(at, name)))
+    };
+    let sections: [(&str, Section); 7] = [
+        ("Server", server),
+        ("Clients", clients),
+        ("Memory", |_| memory()),
+        ("Persistence", |_| "loading:0\r\nasync_loading:0\r\n".into()),
+        ("Stats", stats),
+        ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
+        ("Cluster", |_| "cluster_enabled:0\r\n".into()),
+    ];
+    let wanted_ones = sections.iter().filter(|(name, _)| wanted(&name.to_lowercase()));
+    let texts = wanted_ones.map(|(name, text)| format!("# {name}\r\n{}", text(call)));
+    let text = texts.collect::<Vec<_>>().join("\r\n");
+    // All ranges are asked: who connects and sends a plain INFO does not wait for them.
+    let counts = ["all", "everything", "keyspace"];
+    if !(1..call.arguments.len()).any(|at| counts.iter().any(|name| call.is(at, name))) {
+        call.reply().verbatim(&text);
+        return Ok(None);
+    }
+    let (info, parts) = Info::new(text, call.node.service.ranges());
+    Ok(Some(Work::Many(parts, Gather::new(Join::Info(Box::new(info))))))
+}
+
+/// Writes one section of INFO.
+type Section = fn(&Call<'_>) -> String;
+
+fn server(call: &Call<'_>) -> String {
+    let uptime = call.node.started.elapsed().as_secs();
+    [
+        format!("redis_version:{COMPATIBLE_VERSION}"),
+        format!("flotilla_version:{}", env!("CARGO_PKG_VERSION")),
+        "redis_mode:standalone".into(),
+        format!("os:{}", std::env::consts::OS),
+        "arch_bits:64".into(),
+        format!("process_id:{}", std::process::id()),
+        format!("tcp_port:{}", call.session.client.local.port()),
+        format!("uptime_in_seconds:{uptime}"),
+        format!("uptime_in_days:{}\r\n", uptime / 86_400),
+    ]
+    .join("\r\n")
+}
+
+fn clients(call: &Call<'_>) -> String {
+    let options = &call.node.options;
+    let open = options.counters.connections_open.load(Ordering::Relaxed);
+    let most = options.clients_max;
+    format!("connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:0\r\n")
+}
+
+/// All memory of the process, as far as the system tells. There is no other measure of what is used.
+fn memory() -> String {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let machine = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let bytes = |text: &str, field: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(field))?;
+        let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+        Some(kibibytes << 10)
+    };
+    let resident = bytes(&status, "VmRSS:");
+    let fields = [
+        ("used_memory", resident),
+        ("used_memory_rss", resident),
+        ("used_memory_peak", bytes(&status, "VmHWM:")),
+        ("total_system_memory", bytes(&machine, "MemTotal:")),
+        ("maxmemory", Some(0)),
+    ];
+    let mut text = String::new();
+    for (name, bytes) in fields {
+        if let Some(bytes) = bytes {
+            let _ = write!(text, "{name}:{bytes}\r\n{name}_human:{}\r\n", readable(bytes));
+        }
+    }
+    text + "maxmemory_policy:noeviction\r\n"
+}
+
+/// A size as Redis writes it for people.
+fn readable(bytes: u64) -> String {
+    const UNITS: [(u32, char); 4] = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+    let Some((shift, unit)) = UNITS.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+        return format!("{bytes}B");
+    };
+    let hundredths = (u128::from(bytes) * 100 + (1 << (shift - 1))) >> shift;
+    format!("{}.{:02}{unit}", hundredths / 100, hundredths % 100)
+}
+
+fn stats(call: &Call<'_>) -> String {
+    let counters = &call.node.options.counters;
+    let commands: u64 = counters.commands().map(|(_, count)| count).sum();
+    let now = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
+    let fields = [
+        ("total_connections_received", now(&counters.connections)),
+        ("total_commands_processed", commands),
+        ("total_net_input_bytes", now(&counters.bytes_in)),
+        ("total_net_output_bytes", now(&counters.bytes_out)),
+        ("rejected_connections", now(&counters.connections_refused)),
+        ("total_error_replies", now(&counters.errors)),
+    ];
+    fields
+        .iter()
+        .map(|(name, value)| format!("{name}:{value}\r\n"))
+        .collect()
+}
+
+pub(crate) fn time(call: &mut Call<'_>) -> Outcome {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut reply = call.reply();
+    reply.array(2);
+    reply.bulk(now.as_secs().to_string().as_bytes());
+    reply.bulk(now.subsec_micros().to_string().as_bytes());
+    Ok(None)
+}
+
+pub(crate) fn config(call: &mut Call<'_>) -> Outcome {
+    let subcommand = call.subcommand()?;
+    let settings = settings(call);
+    match subcommand {
+        "get" => {}
+        "help" => {
+            call.help();
+            return Ok(None);
+        }
+        "set" => return config_set(call, &settings),
+        other => unreachable!("{other} is in the table"),
+    }
+    let asked = |name: &str| {
+        (2..call.arguments.len())
+            .any(|at| glob::matches(&call.argument(at).to_ascii_lowercase(), name.as_bytes()))
+    };
+    let found: Vec<_> = settings.iter().filter(|(name, _)| asked(name)).collect();
+    let mut reply = call.reply();
+    reply.map(found.len());
+    for (name, value) in found {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+    Ok(None)
+}
+
+/// The arguments of CONFIG SET: parameters and values. It changes nothing, and is refused unless all is so already.
+fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
+    if !call.arguments.len().is_multiple_of(2) {
+        return Err(SYNTAX.into());
+    }
+    let failed = |name: &str, why: &str| {
+        format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
+    };
+    let mut seen: Vec<&str> = Vec::new();
+    for at in (2..call.arguments.len()).step_by(2) {
+        let Some((name, value)) = settings.iter().find(|(name, _)| call.is(at, name)) else {
+            let before = "ERR Unknown option or number of arguments for CONFIG SET - '";
+            return Err(Refused::quoting(before, call.argument(at), "'"));
+        };
+        if seen.contains(name) {
+            return Err(failed(name, "duplicate parameter"));
+        }
+        if !call.is(at + 1, value) {
+            return Err(failed(name, "can't set immutable config"));
+        }
+        seen.push(name);
+    }
+    call.reply().ok();
+    Ok(None)
+}
+
+/// Parameters of Redis that say how it is here.
+fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
+    let options = &call.node.options;
+    let idle = options.idle_timeout.map_or(0, |timeout| timeout.as_secs());
+    [
+        ("appendfsync", "always".into()),
+        ("appendonly", "yes".into()),
+        ("databases", "1".into()),
+        ("maxclients", options.clients_max.to_string()),
+        ("maxmemory", "0".into()),
+        ("maxmemory-policy", "noeviction".into()),
+        ("notify-keyspace-events", String::new()),
+        ("port", call.session.client.local.port().to_string()),
+        ("proto-max-bulk-len", options.value_bytes_max.to_string()),
+        ("save", String::new()),
+        ("timeout", idle.to_string()),
+    ]
+}

@@ -1,0 +1,107 @@
+//! What tools and clients ask a server about itself before they work with it. Where there is nothing to tell, the reply is the one
+//! that Redis gives when it has nothing either.
+
+use super::call::{Call, Outcome, wrong_arity};
+use crate::protocol::reply::Reply;
+use flotilla_kv::number;
+use flotilla_service::slow::Slow;
+
+/// CLUSTER and what belongs to it: a client of Redis Cluster would look for keys at nodes by a rule that is not ours. Every node
+/// takes every key.
+pub(crate) fn cluster(_: &mut Call<'_>) -> Outcome {
+    Err("ERR This instance has cluster support disabled".into())
+}
+
+pub(crate) fn latency(call: &mut Call<'_>) -> Outcome {
+    match call.subcommand()? {
+        "help" => call.help(),
+        "history" | "latest" => call.reply().array(0),
+        "reset" => call.reply().integer(0),
+        other => unreachable!("{other} is in the table"),
+    }
+    Ok(None)
+}
+
+pub(crate) fn module(call: &mut Call<'_>) -> Outcome {
+    match call.subcommand()? {
+        "help" => call.help(),
+        "list" => call.reply().array(0),
+        other => unreachable!("{other} is in the table"),
+    }
+    Ok(None)
+}
+
+pub(crate) fn slowlog(call: &mut Call<'_>) -> Outcome {
+    let log = &call.node.options.slow;
+    match call.subcommand()? {
+        "get" => {
+            let count = match call.arguments.len() {
+                2 => Some(10),
+                3 => number::parse(call.argument(2)).filter(|count| *count >= -1),
+                _ => return Err(wrong_arity("slowlog|get")),
+            };
+            let count = count.ok_or("ERR count should be greater than or equal to -1")?;
+            let mut requests = log.requests();
+            requests.truncate(usize::try_from(count).unwrap_or(usize::MAX));
+            let mut reply = call.reply();
+            reply.array(requests.len());
+            requests.iter().for_each(|slow| write_slow(&mut reply, slow));
+        }
+        "help" => call.help(),
+        "len" => call.reply().integer(log.requests().len() as i64),
+        "reset" => {
+            log.take();
+            call.reply().ok();
+        }
+        other => unreachable!("{other} is in the table"),
+    }
+    Ok(None)
+}
+
+/// The six fields of Redis: clients take no more. So what only we know stands in the place of the further arguments.
+fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
+    reply.array(6);
+    [slow.id, slow.at / 1000, slow.micros]
+        .into_iter()
+        .for_each(|number| reply.integer(number.cast_signed()));
+    let leader = slow
+        .leader
+        .map_or("no leader".to_owned(), |leader| format!("leader {leader}"));
+    let more = format!(
+        "({}; range {}, {leader}; {})",
+        slow.outcome,
+        slow.range,
+        slow.stages_text()
+    );
+    let words: Vec<&String> = [Some(&slow.command), slow.key.as_ref(), Some(&more)]
+        .into_iter()
+        .flatten()
+        .collect();
+    reply.array(words.len());
+    words.into_iter().for_each(|word| reply.bulk(word.as_bytes()));
+    // Jedis takes an address apart, whatever it is.
+    reply.bulk(slow.client.as_deref().unwrap_or("?:0").as_bytes());
+    reply.bulk(slow.client_name.as_deref().unwrap_or_default().as_bytes());
+}
+
+pub(crate) fn role(call: &mut Call<'_>) -> Outcome {
+    let mut reply = call.reply();
+    reply.array(3);
+    reply.bulk(b"master");
+    reply.integer(0);
+    reply.array(0);
+    Ok(None)
+}
+
+/// What was answered before this has reached a majority, and nothing more is certain however long one waits.
+pub(crate) fn wait(call: &mut Call<'_>) -> Outcome {
+    call.integer(1)?;
+    match number::parse(call.argument(2)) {
+        None => return Err("ERR timeout is not an integer or out of range".into()),
+        Some(..0) => return Err("ERR timeout is negative".into()),
+        Some(_) => {}
+    }
+    let followers = call.node.service.certain_followers();
+    call.reply().integer(followers as i64);
+    Ok(None)
+}

@@ -1,0 +1,238 @@
+//! MULTI and what belongs to it. Commands are queued as they came and run at EXEC: what they ask of their range goes there as
+//! one command (`kv::Command::Transaction`), so that it is atomic, and takes effect once or not at all. Therefore all keys,
+//! the watched ones included, must share a tag.
+
+use super::call::{Call, Handler, Outcome, Queued, Transaction, Work};
+use crate::fanout::gather::{ExecReply, Gather, Join, StepReply, Watch};
+use crate::fanout::part::{Keys, Part};
+use crate::limits::{EXEC_BYTES_MAX, PAYLOAD_BYTES_MAX, WATCHED_MAX};
+use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::spec::Spec;
+use bytes::{Bytes, BytesMut};
+use flotilla_kv::feature_level::EXEC_LEVEL;
+use flotilla_kv::{Command, Query, Slice, Step};
+use flotilla_service::Kind;
+use std::sync::Arc;
+
+/// Bytes that a queued command takes besides its arguments.
+const QUEUED_BYTES: usize = size_of::<Queued>();
+
+/// True for a command that is done at once also after MULTI.
+pub(crate) fn is_done_at_once(spec: &Spec) -> bool {
+    matches!(
+        spec.name,
+        "discard" | "exec" | "multi" | "quit" | "reset" | "watch"
+    )
+}
+
+pub(crate) fn multi(call: &mut Call<'_>) -> Outcome {
+    if call.session.transaction.is_some() {
+        return Err("ERR MULTI calls can not be nested".into());
+    }
+    let watched = call.session.watches.first();
+    call.session.transaction = Some(Transaction {
+        key: watched.map(|watch| watch.keys[0].clone()),
+        ..Transaction::default()
+    });
+    call.reply().ok();
+    Ok(None)
+}
+
+pub(crate) fn discard(call: &mut Call<'_>) -> Outcome {
+    if call.session.transaction.is_none() {
+        return Err("ERR DISCARD without MULTI".into());
+    }
+    call.session.forget_transaction();
+    call.reply().ok();
+    Ok(None)
+}
+
+pub(crate) fn watch(call: &mut Call<'_>) -> Outcome {
+    if call.session.transaction.is_some() {
+        return Err("ERR WATCH inside MULTI is not allowed".into());
+    }
+    let first = call.session.watches.first().map(|watch| watch.keys[0].clone());
+    call.demand_together(first.as_deref().unwrap_or(call.argument(1)), TRANSACTION)?;
+    let already: usize = call.session.watches.iter().map(|watch| watch.keys.len()).sum();
+    if already + call.arguments.len() > WATCHED_MAX {
+        return Err(format!("ERR a connection watches up to {WATCHED_MAX} keys: UNWATCH some").into());
+    }
+    let keys: Vec<Slice<'_>> = call.arguments.iter().skip(1).map(Slice).collect();
+    let watch = Arc::new(Watch::new(&keys));
+    let query = Query::Versions { keys };
+    let part = call.part(call.argument(1), Keys::Several, Kind::Read, query.encode())?;
+    call.session.watches.push(watch.clone());
+    Ok(Some(Work::Many(vec![part], Gather::new(Join::Watch(watch)))))
+}
+
+pub(crate) fn unwatch(call: &mut Call<'_>) -> Outcome {
+    call.session.watches.clear();
+    call.reply().ok();
+    Ok(None)
+}
+
+/// Whose keys must be together, as the error says it.
+const TRANSACTION: &str = "a transaction";
+
+/// After MULTI: keeps a command for EXEC.
+pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
+    let spec = call.spec;
+    if spec.keys.0 == 0 && spec.is_about_data() {
+        let name = spec.name.to_uppercase();
+        return Err(
+            format!("CROSSRANGE {name} concerns all ranges: it can not be part of a transaction").into(),
+        );
+    }
+    let transaction = call.session.transaction.as_ref().expect("there was a MULTI");
+    let key = transaction.key.clone();
+    let key = key.or_else(|| spec.keys_of(&call.arguments).next().map(Bytes::copy_from_slice));
+    if let Some(key) = &key {
+        call.demand_together(key, TRANSACTION)?;
+    }
+    let queued = Queued::new(handler, call.arguments);
+    let transaction = call.session.transaction.as_mut().expect("there was a MULTI");
+    transaction.bytes += queued.bytes.len() + QUEUED_BYTES;
+    if transaction.bytes > PAYLOAD_BYTES_MAX {
+        return Err(format!("ERR the transaction is longer than {PAYLOAD_BYTES_MAX} bytes").into());
+    }
+    transaction.key = key;
+    transaction.queued.push(queued);
+    call.reply().simple("QUEUED");
+    Ok(None)
+}
+
+pub(crate) fn exec(call: &mut Call<'_>) -> Outcome {
+    let Some(transaction) = call.session.transaction.take() else {
+        return Err("ERR EXEC without MULTI".into());
+    };
+    let watches = std::mem::take(&mut call.session.watches);
+    if transaction.is_spoilt {
+        return Err("EXECABORT Transaction discarded because of previous errors.".into());
+    }
+    let mut watched = Vec::new();
+    for watch in &watches {
+        watched.extend(
+            watch
+                .watched()
+                .ok_or("EXECABORT a WATCH failed: nothing was changed")?,
+        );
+    }
+    let mut plan = Plan::default();
+    for queued in &transaction.queued {
+        plan.add(call, queued)?;
+    }
+    if plan.parts.is_empty() && watched.is_empty() {
+        plan.replies.write(&mut call.reply());
+        return Ok(None);
+    }
+    let key = transaction.key.expect("what has a key was queued or watched");
+    let send = |command: &Command<'_>| call.part(&key, Keys::Several, Kind::Write, command.encode());
+    let steps = plan.parts.iter().map(step_of).collect();
+    let part = if call.node.service.allows(EXEC_LEVEL) {
+        let bytes_max = EXEC_BYTES_MAX as u64;
+        send(&Command::Exec {
+            watched,
+            steps,
+            bytes_max,
+        })?
+    } else {
+        // It would take effect and lose replies.
+        let lengths: Vec<Bytes> = plan.parts.iter().flat_map(lengths_of).collect();
+        let is_short = lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX;
+        let transaction = send(&Command::Transaction {
+            watched: watched.clone(),
+            steps,
+        })?;
+        if is_short {
+            transaction
+        } else {
+            plan.replies.held_back = Some(transaction);
+            let steps = lengths.iter().map(|query| Step::Read(Slice(query))).collect();
+            send(&Command::Transaction { watched, steps })?
+        }
+    };
+    Ok(Some(Work::Many(
+        vec![part],
+        Gather::new(Join::Transaction(plan.replies)),
+    )))
+}
+
+/// Queries for the lengths of the values that a step replies with, as far as they are there already.
+fn lengths_of(part: &Part) -> Vec<Bytes> {
+    let keys = match part.kind {
+        Kind::Write => match Command::decode(&part.payload) {
+            Ok(Command::Take { key } | Command::Touch { key, .. } | Command::Set { key, get: true, .. }) => {
+                vec![key]
+            }
+            _ => Vec::new(),
+        },
+        Kind::Read => match Query::decode(&part.payload) {
+            Ok(Query::Get { key } | Query::Range { key, .. }) => vec![key],
+            Ok(Query::GetMany { keys }) => keys,
+            _ => Vec::new(),
+        },
+    };
+    let length = |key| Query::Length { key }.encode();
+    keys.into_iter().map(length).collect()
+}
+
+fn step_of(part: &Part) -> Step<'_> {
+    match part.kind {
+        Kind::Read => Step::Read(Slice(&part.payload)),
+        Kind::Write => Step::Write(Slice(&part.payload)),
+    }
+}
+
+/// What EXEC is going to do.
+#[derive(Default)]
+struct Plan {
+    parts: Vec<Part>,
+    replies: ExecReply,
+}
+
+impl Plan {
+    fn add(&mut self, call: &mut Call<'_>, queued: &Queued) -> Result<(), Refused> {
+        let mut out = BytesMut::new();
+        let outcome = queued.run(call, &mut out);
+        let reply = match outcome {
+            Ok(None) => StepReply::Ready(out.freeze()),
+            Ok(Some(Work::One(part, shape))) => {
+                self.parts.push(part);
+                StepReply::Shaped(&queued.handler.spec, shape)
+            }
+            Ok(Some(Work::Many(_, mut gather))) if queued.handler.spec.keys.0 == 0 => {
+                // INFO: no other ranges are asked from within a transaction.
+                let none = multiraft::Outcome::Refused(multiraft::Refusal::Stopping);
+                gather.take(0, none, &*call.node.service);
+                let protocol = call.session.protocol;
+                gather.write(
+                    &mut Reply {
+                        out: &mut out,
+                        protocol,
+                    },
+                    &queued.handler.spec,
+                );
+                StepReply::Ready(out.freeze())
+            }
+            Ok(Some(Work::Many(parts, gather))) => {
+                let [part] = <[Part; 1]>::try_from(parts).map_err(|_| CROSSED)?;
+                self.parts.push(part);
+                StepReply::Gathered(&queued.handler.spec, gather)
+            }
+            Err(refused) => {
+                out.clear();
+                let protocol = call.session.protocol;
+                Reply {
+                    out: &mut out,
+                    protocol,
+                }
+                .error(&refused.0);
+                StepReply::Ready(out.freeze())
+            }
+        };
+        self.replies.steps.push(reply);
+        Ok(())
+    }
+}
+
+const CROSSED: &str = "CROSSRANGE a command of the transaction concerns several ranges: nothing was changed";

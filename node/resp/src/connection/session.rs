@@ -1,0 +1,327 @@
+//! One client's conversation, without its socket: bytes in, requests and replies out, in order.
+//! The socket, and waiting, are in `connection.rs`; what commands mean is in `*_commands.rs`.
+
+use super::pipeline::{Manner, Pipeline};
+use crate::commands::call::{
+    self, Call, Database, Handler, Replies, SessionState, as_c_string, check_length, wrong_arity,
+};
+use crate::commands::table::{self, COMMANDS};
+use crate::commands::transaction::{is_done_at_once, queue};
+use crate::limits::{KEPT_BUFFER_BYTES, OUTPUT_BYTES_SOFT};
+use crate::node::{Client, Node};
+use crate::protocol::codec::{Decoder, ProtocolError};
+use crate::protocol::reply::{Protocol, Refused, Reply};
+use crate::protocol::spec::Spec;
+use crate::room::Share;
+use bytes::{Buf, BytesMut};
+use multiraft::{AnswerSink, Outcome};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// See the module.
+pub(crate) struct Session {
+    node: Arc<Node>,
+    state: SessionState,
+    decoder: Decoder,
+    pipeline: Pipeline,
+    /// Bytes received and not yet understood.
+    pub(crate) input: BytesMut,
+    /// No more input comes. What came is still carried out: clients may end their side at once and read on.
+    has_ended: bool,
+    /// Replies not yet sent.
+    pub(crate) out: BytesMut,
+    /// That buffer has grown.
+    is_large: bool,
+    /// Where a reply is written that must wait for its turn.
+    scratch: BytesMut,
+}
+
+impl Session {
+    pub(crate) fn new(node: Arc<Node>, client: Arc<Client>, sink: Arc<dyn AnswerSink>) -> Session {
+        let state = SessionState {
+            protocol: Protocol::Two,
+            authenticated: node.options.password.is_none(),
+            was_authenticated: false,
+            database: Database::Zero,
+            replies: Replies::On,
+            closing: false,
+            client,
+            transaction: None,
+            watches: Vec::new(),
+        };
+        Session {
+            pipeline: Pipeline::new(
+                node.service.clone(),
+                state.client.clone(),
+                sink,
+                node.options.request_timeout,
+                Share::new(node.room.clone()),
+            ),
+            node,
+            state,
+            decoder: Decoder::default(),
+            input: BytesMut::new(),
+            has_ended: false,
+            out: BytesMut::new(),
+            is_large: false,
+            scratch: BytesMut::new(),
+        }
+    }
+
+    /// True if more input is taken, if only to be kept: a client may write all of a pipeline before it reads.
+    pub(crate) fn takes_input(&self) -> bool {
+        let is_kept = self.state.authenticated && self.input.len() < self.pipeline.input_max();
+        !self.has_ended && (self.wants_input() || (is_kept && !self.state.closing))
+    }
+
+    /// True if the client writes more than is taken. It may never read before it has written all.
+    pub(crate) fn is_stalled(&self) -> bool {
+        !self.state.closing && !self.has_ended && !self.takes_input()
+    }
+
+    /// Bytes of replies that it holds, or may get for what is under way.
+    #[cfg(test)]
+    pub(crate) fn held(&self) -> usize {
+        self.pipeline.replies()
+    }
+
+    /// Whose it is.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.state.client.address
+    }
+
+    /// True if more input is of use now.
+    pub(crate) fn wants_input(&self) -> bool {
+        !self.state.closing && !self.is_full() && !self.state.is_looking()
+    }
+
+    /// True if every reply has been sent and no more commands will come.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.state.closing && self.pipeline.is_empty() && self.out.is_empty()
+    }
+
+    /// It has given the password, or had before a RESET.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.state.authenticated || self.state.was_authenticated
+    }
+
+    /// The client sends nothing more.
+    pub(crate) fn end(&mut self) {
+        self.has_ended = true;
+    }
+
+    /// Takes no more commands.
+    pub(crate) fn close(&mut self) {
+        self.state.closing = true;
+    }
+
+    /// Bytes worth reserving before the next read.
+    pub(crate) fn wanted(&self) -> usize {
+        self.decoder.wanted(self.input.len())
+    }
+
+    /// An answer to one of its requests.
+    pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
+        self.pipeline.on_answer(number, outcome);
+    }
+
+    /// Does what can be done with what has arrived: takes commands, sends requests, writes replies.
+    pub(crate) fn advance(&mut self) {
+        self.pipeline.drain(&mut self.out);
+        let mut input = std::mem::take(&mut self.input);
+        while self.wants_input() {
+            match self.decoder.decode(&input, self.state.authenticated) {
+                Ok(None) => {
+                    self.state.closing |= self.has_ended;
+                    break;
+                }
+                Ok(Some(length)) => {
+                    self.execute(&input);
+                    input.advance(length);
+                    self.decoder.next();
+                    self.pipeline.note_unsent(self.out.len());
+                }
+                Err(error) => self.on_protocol_error(&error),
+            }
+        }
+        self.input = keep_or_give_back(input);
+        self.pipeline.drain(&mut self.out);
+        self.is_large |= self.out.len() > OUTPUT_BYTES_SOFT;
+        self.pipeline.settle(self.input.len());
+    }
+
+    /// All replies so far were sent: what a large one took is not kept.
+    pub(crate) fn sent(&mut self) {
+        if std::mem::take(&mut self.is_large) {
+            self.out = BytesMut::new();
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        let is_stranger = !self.state.authenticated && self.out.len() >= OUTPUT_BYTES_SOFT;
+        self.pipeline.is_full() || is_stranger
+    }
+
+    fn on_protocol_error(&mut self, error: &ProtocolError) {
+        self.node
+            .options
+            .counters
+            .protocol_errors
+            .fetch_add(1, Ordering::Relaxed);
+        self.state.closing = true;
+        let mut reply = Reply {
+            out: &mut self.scratch,
+            protocol: self.state.protocol,
+        };
+        reply.error([b"ERR Protocol error: ", &error.0[..]].concat());
+        let silent = self.state.replies != Replies::On;
+        let manner = Manner {
+            spec: &UNKNOWN_COMMAND.spec,
+            protocol: self.state.protocol,
+            silent,
+        };
+        self.pipeline.reply(manner, self.scratch.split().freeze());
+    }
+
+    /// Runs the command that the decoder has completed.
+    fn execute(&mut self, input: &BytesMut) {
+        let arguments = self.decoder.arguments(input);
+        if arguments.len() == 0 {
+            return;
+        }
+        self.state.replies = self.state.replies.of_next();
+        let handler = match table::find(arguments.get(0)) {
+            Some(at) => {
+                self.node.options.counters.called(at);
+                &COMMANDS[at]
+            }
+            None => &UNKNOWN_COMMAND,
+        };
+        let spec = &handler.spec;
+        let layout = self.node.service.layout();
+        let direct = self.pipeline.is_empty();
+        let out = if direct { &mut self.out } else { &mut self.scratch };
+        let start = out.len();
+        let mut call = Call {
+            node: &self.node,
+            session: &mut self.state,
+            spec,
+            arguments,
+            out,
+        };
+        let is_queued = call.session.transaction.is_some() && !is_done_at_once(spec);
+        let outcome = check(&call).and_then(|()| match is_queued && !spec.name.is_empty() {
+            true => queue(&mut call, handler),
+            false => (handler.run)(&mut call),
+        });
+        if outcome.is_ok() {
+            sample(&call);
+        }
+        let work = outcome.unwrap_or_else(|refused| {
+            call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
+            call.out.truncate(start);
+            call.reply().error(&refused.0);
+            if is_queued {
+                call.session.spoil();
+            }
+            None
+        });
+        let silent = matches!(self.state.replies, Replies::Off | Replies::Skip);
+        let manner = Manner {
+            spec,
+            protocol: self.state.protocol,
+            silent,
+        };
+        match work {
+            Some(work) => self.pipeline.push(manner, work, layout),
+            None if direct && silent => self.out.truncate(start),
+            None if direct => {}
+            None => self.pipeline.reply(manner, self.scratch.split().freeze()),
+        }
+    }
+}
+
+/// Stands for every name that is not in the table.
+static UNKNOWN_COMMAND: Handler = Handler {
+    spec: Spec {
+        name: "",
+        arity: -1,
+        flags: &[],
+        keys: (0, 0, 0),
+        group: "",
+        summary: "",
+        subcommands: &[],
+    },
+    run: unknown_command,
+};
+
+/// What an HTTP request looks like here. A web page can make a browser send one to a loopback port, with commands in
+/// its body: nothing after it is executed (as in Redis).
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}
+
+fn unknown_command(call: &mut Call<'_>) -> call::Outcome {
+    const SHOWN_MAX: usize = 128;
+    if is_http(call.argument(0)) {
+        call.session.closing = true;
+        return Err("ERR this port speaks the Redis protocol, not HTTP".into());
+    }
+    let mut shown = Vec::new();
+    for at in 1..call.arguments.len() {
+        if shown.len() >= SHOWN_MAX {
+            break;
+        }
+        let argument = as_c_string(call.argument(at), SHOWN_MAX - shown.len());
+        shown.extend_from_slice(&[b"'", argument, b"' "].concat());
+    }
+    let name = as_c_string(call.argument(0), SHOWN_MAX);
+    let error = [
+        b"ERR unknown command '",
+        name,
+        b"', with args beginning with: ",
+        &shown,
+    ];
+    Err(Refused(error.concat().into()))
+}
+
+/// What holds for every command: arity, authentication, lengths of keys and values.
+fn check(call: &Call<'_>) -> Result<(), Refused> {
+    let (spec, count) = (call.spec, call.arguments.len());
+    if !spec.takes(count) {
+        return Err(wrong_arity(spec.name));
+    }
+    if !call.session.authenticated && !spec.is_open() && !spec.name.is_empty() {
+        return Err("NOAUTH Authentication required.".into());
+    }
+    call.check_database()?;
+    let longest = spec.keys_of(&call.arguments).map(<[u8]>::len).max().unwrap_or(0);
+    check_length("key", longest, call.node.options.key_bytes_max)?;
+    let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
+    check_length("argument", longest, call.node.options.value_bytes_max)
+}
+
+/// One of its keys stands for a command that is drawn.
+fn sample(call: &Call<'_>) {
+    let (top, keys) = (&call.node.options.top, || call.spec.keys_of(&call.arguments));
+    if let Some(key) = top
+        .draw()
+        .and_then(|drawn| keys().nth(drawn.checked_rem(keys().count())?))
+    {
+        top.note(
+            key,
+            call.spec.flags.contains(&"write"),
+            call.session.client.clone(),
+        );
+    }
+}
+
+/// The buffer for the next read: a large one that is empty is not kept.
+fn keep_or_give_back(input: BytesMut) -> BytesMut {
+    if input.is_empty() && input.capacity() > KEPT_BUFFER_BYTES {
+        BytesMut::new()
+    } else {
+        input
+    }
+}

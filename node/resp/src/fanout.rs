@@ -1,0 +1,12 @@
+//! Commands that need several requests, because they concern several ranges or read in steps.
+//!
+//! A `Part` is one request to one range. A `Gather` combines the answers to all parts of a command into its
+//! reply. The other files hold the state of one kind of command each.
+
+pub(crate) mod counts;
+pub(crate) mod cursors;
+pub(crate) mod draw;
+pub(crate) mod flush;
+pub(crate) mod gather;
+pub(crate) mod part;
+pub(crate) mod reading;

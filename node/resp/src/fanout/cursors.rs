@@ -1,0 +1,387 @@
+//! Where scans stand. A cursor has 53 bits, since some clients read it as a double. That is too short for a key: it holds the
+//! number of the range and a hash of the key that is looked at next.
+//!
+//! The node that gave the cursor most likely still knows the key. Any other node looks for the hash in that range, first where
+//! scans were lately. If the key is gone, the scan goes on at the range's start. So a scan may see a key twice, but misses none.
+
+use super::part::{Next, Part, range_of, scan_part};
+use crate::limits::{CURSOR_BYTES_MAX, CURSORS_MAX, TRAILS_LOOKED_AT_MAX, TRAILS_MAX};
+use crate::protocol::reply::Reply;
+use bytes::Bytes;
+use flotilla_kv::answer::Page;
+use flotilla_kv::limits::SCAN_EXAMINED_MAX;
+use flotilla_service::{RangeRoute, Service};
+use multiraft::GroupId;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, PoisonError};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Of a hash of the group's id: nodes get ids in blocks, so their lower bits would soon come again.
+const GROUP_BITS: u32 = 16;
+const SALT_BITS: u32 = 2;
+const HASH_BITS: u32 = 35;
+/// Doubles tell all smaller integers apart.
+const CURSOR_BITS: u32 = 53;
+const GROUP_SHIFT: u32 = SALT_BITS + HASH_BITS;
+const _: () = assert!(GROUP_BITS + SALT_BITS + HASH_BITS == CURSOR_BITS);
+
+/// The positions one node remembers; the one not used for longest is forgotten first.
+pub(crate) struct Cursors {
+    /// Two keys of one range may have the same hash, and a scan that is led back by it would be led back each time: nodes hash
+    /// in different ways.
+    salt: u64,
+    positions: Mutex<Positions>,
+}
+
+#[derive(Default)]
+struct Positions {
+    by_number: HashMap<u64, (Bytes, u64)>,
+    by_use: BTreeMap<u64, u64>,
+    uses: u64,
+    bytes: usize,
+}
+
+impl Default for Cursors {
+    fn default() -> Cursors {
+        Cursors {
+            salt: RandomState::new().hash_one(0),
+            positions: Mutex::default(),
+        }
+    }
+}
+
+/// The cursor that stands for this key of a group; never 0.
+fn cursor_of(group: GroupId, salt: u64, key: &[u8]) -> u64 {
+    let salt = salt % (1 << SALT_BITS);
+    let hash = |bytes: &[u8], seed, bits| xxh3_64_with_seed(bytes, seed) >> (u64::BITS - bits);
+    let group = hash(&group.0.to_be_bytes(), 0, GROUP_BITS);
+    group << GROUP_SHIFT | salt << HASH_BITS | hash(key, salt, HASH_BITS).max(1)
+}
+
+/// True if the cursor stands for this key, as far as it tells.
+fn stands_for(cursor: u64, group: GroupId, key: &[u8]) -> bool {
+    cursor_of(group, cursor >> HASH_BITS, key) == cursor
+}
+
+impl Cursors {
+    /// The cursor of a position in this group.
+    pub(crate) fn number(&self, group: GroupId, position: Bytes) -> u64 {
+        let mut positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
+        let numbers =
+            (0..1 << SALT_BITS).map(|more| cursor_of(group, self.salt.wrapping_add(more), &position));
+        let is_free = |number: &u64| {
+            let known = positions.by_number.get(number);
+            known.is_none_or(|(known, _)| *known == position)
+        };
+        let number = numbers.clone().find(is_free).or_else(|| numbers.last());
+        let number = number.expect("there are several salts");
+        positions.insert(number, position);
+        number
+    }
+
+    /// The position with this number, if it is remembered.
+    pub(crate) fn position(&self, number: u64) -> Option<Bytes> {
+        let mut positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
+        let position = positions.by_number.get(&number)?.0.clone();
+        positions.insert(number, position.clone());
+        Some(position)
+    }
+
+    /// Where scans of this range were of late, the latest first.
+    fn trails(&self, range: &RangeRoute) -> Vec<Bytes> {
+        let positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = positions.by_use.values().rev().take(TRAILS_LOOKED_AT_MAX);
+        latest
+            .map(|number| &positions.by_number[number].0)
+            .filter(|position| range.start <= *position && is_before(position, range.end.as_ref()))
+            .take(TRAILS_MAX)
+            .cloned()
+            .collect()
+    }
+}
+
+impl Positions {
+    fn insert(&mut self, number: u64, position: Bytes) {
+        self.uses += 1;
+        self.bytes += position.len();
+        self.by_use.insert(self.uses, number);
+        if let Some((old, used)) = self.by_number.insert(number, (position, self.uses)) {
+            self.bytes -= old.len();
+            self.by_use.remove(&used);
+        }
+        while self.by_number.len() > CURSORS_MAX || self.bytes > CURSOR_BYTES_MAX {
+            let (_, oldest) = self.by_use.pop_first().expect("one use per position");
+            let (old, _) = self.by_number.remove(&oldest).expect("one position per use");
+            self.bytes -= old.len();
+        }
+    }
+}
+
+fn is_before(key: &Bytes, end: Option<&Bytes>) -> bool {
+    end.is_none_or(|end| key < end)
+}
+
+/// Keys that are looked at from each place where another scan was last.
+const TRAIL_KEYS: u32 = 256;
+
+/// The search for the key that a cursor stands for.
+struct Search {
+    cursor: u64,
+    range: RangeRoute,
+    /// More ranges that the cursor may mean. It is the first one, in the order of keys, where none of them has the key.
+    others: Vec<RangeRoute>,
+    fallback: Bytes,
+    /// Where to look, the last one first. One page each, but for the first: from there on, to the end of the range.
+    starts: Vec<Bytes>,
+}
+
+impl Search {
+    /// Or where the scan goes on, if that is clear: a cursor that no range is named by is an older version's, or made up.
+    fn new(cursor: u64, cursors: &Cursors, service: &dyn Service) -> Result<Search, Bytes> {
+        let is_named =
+            |range: &RangeRoute| cursor_of(range.group, 0, b"") >> GROUP_SHIFT == cursor >> GROUP_SHIFT;
+        let mut others: Vec<RangeRoute> = service.ranges().into_iter().filter(is_named).collect();
+        if let Some(range) = others
+            .iter()
+            .find(|range| stands_for(cursor, range.group, &range.start))
+        {
+            return Err(range.start.clone());
+        }
+        let fallback = others
+            .first()
+            .map(|range| range.start.clone())
+            .unwrap_or_default();
+        let Some(range) = others.pop() else {
+            return Err(Bytes::new());
+        };
+        Ok(Search {
+            cursor,
+            starts: starts_in(&range, cursors),
+            range,
+            others,
+            fallback,
+        })
+    }
+
+    fn part(&self) -> Part {
+        let start = self.starts.last().expect("until it has ended");
+        // A cursor is a short hash: the more keys are compared with it at places where other scans are, the likelier is a wrong one.
+        let examine = if self.starts.len() > 1 {
+            TRAIL_KEYS
+        } else {
+            SCAN_EXAMINED_MAX
+        };
+        scan_part(&self.range, start, None, examine)
+    }
+
+    /// Where the scan goes on, once that is clear.
+    fn take(&mut self, page: Page, cursors: &Cursors) -> Option<Bytes> {
+        let mut keys = page.rows.into_iter().map(|(key, _)| key);
+        if let Some(found) = keys.find(|key| stands_for(self.cursor, self.range.group, key)) {
+            return Some(found);
+        }
+        let next = page.next.filter(|next| is_before(next, self.range.end.as_ref()));
+        match (&mut self.starts[..], next) {
+            ([start], Some(next)) => *start = next,
+            _ => drop(self.starts.pop()),
+        }
+        if !self.starts.is_empty() {
+            return None;
+        }
+        let Some(range) = self.others.pop() else {
+            return Some(self.fallback.clone());
+        };
+        self.starts = starts_in(&range, cursors);
+        self.range = range;
+        None
+    }
+}
+
+/// Where to look in a range, the last one first.
+fn starts_in(range: &RangeRoute, cursors: &Cursors) -> Vec<Bytes> {
+    let mut starts = cursors.trails(range);
+    starts.push(range.start.clone());
+    starts.reverse();
+    starts
+}
+
+/// A SCAN under way.
+pub(crate) struct ScanStep {
+    cursors: Arc<Cursors>,
+    /// Until it is known where the page starts.
+    search: Option<Search>,
+    /// The glob.
+    pattern: Option<Bytes>,
+    /// COUNT.
+    examine: u32,
+    /// The service's when it began: a later one ends the page early.
+    layout: u64,
+    /// The range being scanned.
+    range: RangeRoute,
+    /// Its page, once there is one worth returning.
+    keys: Vec<Bytes>,
+    /// Where the next SCAN goes on; 0: the end.
+    cursor: u64,
+}
+
+impl ScanStep {
+    /// The scan, and what it asks for first.
+    pub(crate) fn new(
+        cursor: u64,
+        pattern: Option<Bytes>,
+        examine: u32,
+        cursors: &Arc<Cursors>,
+        service: &dyn Service,
+    ) -> (ScanStep, Part) {
+        let layout = service.layout();
+        let (search, start) = match cursors.position(cursor) {
+            _ if cursor == 0 => (None, Bytes::new()),
+            Some(start) => (None, start),
+            None => match Search::new(cursor, cursors, service) {
+                Ok(search) => (Some(search), Bytes::new()),
+                Err(start) => (None, start),
+            },
+        };
+        let mut step = ScanStep {
+            cursors: cursors.clone(),
+            search,
+            pattern,
+            examine,
+            layout,
+            range: range_of(service, &start),
+            keys: Vec::new(),
+            cursor: 0,
+        };
+        let part = match &step.search {
+            Some(search) => search.part(),
+            None => step.part(&start, service),
+        };
+        (step, part)
+    }
+
+    fn part(&mut self, start: &[u8], service: &dyn Service) -> Part {
+        self.range = range_of(service, start);
+        scan_part(&self.range, start, self.pattern.as_deref(), self.examine)
+    }
+
+    /// Goes on in the next range if this one had nothing to return.
+    pub(crate) fn take(&mut self, page: Page, service: &dyn Service) -> Next {
+        if let Some(search) = &mut self.search {
+            let Some(start) = search.take(page, &self.cursors) else {
+                return Next::More(search.part());
+            };
+            self.search = None;
+            return Next::More(self.part(&start, service));
+        }
+        self.keys = page.rows.into_iter().map(|(key, _)| key).collect();
+        let Some(next) = page.next else { return Next::Done };
+        let is_through = Some(&next) == self.range.end.as_ref() && service.layout() == self.layout;
+        if self.keys.is_empty() && is_through {
+            return Next::More(self.part(&next, service));
+        }
+        self.cursor = self.cursors.number(service.group_of(&next), next);
+        Next::Done
+    }
+
+    /// Bytes that it keeps for the reply.
+    pub(crate) fn kept(&self) -> usize {
+        self.keys.iter().map(Bytes::len).sum()
+    }
+
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        reply.array(2);
+        reply.bulk(self.cursor.to_string().as_bytes());
+        reply.keys(&self.keys);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_service::Request;
+    use multiraft::Ticket;
+
+    const GROUP: GroupId = GroupId(9);
+
+    #[test]
+    fn a_position_keeps_its_number_and_old_ones_are_forgotten() {
+        let cursors = Cursors::default();
+        let first = cursors.number(GROUP, "first".into());
+        assert!(first < 1 << CURSOR_BITS && stands_for(first, GROUP, b"first"));
+        assert_eq!(cursors.number(GROUP, "first".into()), first);
+        assert_eq!(cursors.position(first), Some("first".into()));
+        for number in 0..CURSORS_MAX {
+            cursors.number(GROUP, number.to_string().into());
+        }
+        assert_eq!(cursors.position(first), None);
+        let long = cursors.number(GROUP, vec![b'x'; CURSOR_BYTES_MAX].into());
+        assert!(cursors.position(long).is_some());
+        assert_eq!(cursors.positions.lock().unwrap().by_number.len(), 1);
+    }
+
+    struct Ranges(Vec<RangeRoute>);
+
+    impl Service for Ranges {
+        fn submit(&self, request: Request, _ticket: Ticket) {
+            unreachable!("a search only says what to ask: {request:?}");
+        }
+
+        fn group_of(&self, _key: &[u8]) -> GroupId {
+            GROUP
+        }
+
+        fn ranges(&self) -> Vec<RangeRoute> {
+            self.0.clone()
+        }
+
+        fn layout(&self) -> u64 {
+            0
+        }
+    }
+
+    #[test]
+    fn a_cursor_finds_its_key_in_each_range_that_it_may_mean() {
+        let tag = |group: u64| cursor_of(GroupId(group), 0, b"") >> GROUP_SHIFT;
+        let twin = (GROUP.0 + 1..).find(|group| tag(*group) == tag(GROUP.0)).unwrap();
+        let range = |group, start: &'static str, end: Option<&'static str>| RangeRoute {
+            group: GroupId(group),
+            start: start.into(),
+            end: end.map(Into::into),
+        };
+        let ranges = Ranges(vec![range(GROUP.0, "", Some("m")), range(twin, "m", None)]);
+        let found = |group, key: &'static str, there: &[&'static str]| {
+            let cursors = Cursors::default();
+            let mut search = Search::new(cursor_of(group, 0, key.as_bytes()), &cursors, &ranges).ok()?;
+            loop {
+                let range = search.range.clone();
+                let is_held = |key: &Bytes| range.start <= *key && is_before(key, range.end.as_ref());
+                let keys = there.iter().map(|key| Bytes::from_static(key.as_bytes()));
+                let page = Page {
+                    rows: keys.filter(is_held).map(|key| (key, None)).collect(),
+                    ..Page::default()
+                };
+                if let Some(start) = search.take(page, &cursors) {
+                    return Some(start);
+                }
+            }
+        };
+        assert_eq!(found(GROUP, "c", &["b", "c", "x"]), Some("c".into()));
+        assert_eq!(found(GroupId(twin), "x", &["b", "c", "x"]), Some("x".into()));
+        assert_eq!(
+            found(GroupId(twin), "x", &["b", "c"]),
+            Some("".into()),
+            "a scan passes no key"
+        );
+    }
+
+    #[test]
+    fn a_number_that_another_position_has_is_not_given_again() {
+        let cursors = Cursors::default();
+        let number = cursors.number(GROUP, "one".into());
+        cursors.positions.lock().unwrap().insert(number, "other".into());
+        let next = cursors.number(GROUP, "one".into());
+        assert_ne!(next, number);
+        assert!(stands_for(next, GROUP, b"one"));
+    }
+}

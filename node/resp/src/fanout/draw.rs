@@ -1,0 +1,88 @@
+//! RANDOMKEY: some key of some range. Not all keys are equally likely, as that would need a count of them. Each range is equally
+//! likely, and in one with many keys a few places are looked at.
+
+use super::part::{Next, Part, range_of, scan_part};
+use crate::protocol::reply::Reply;
+use bytes::Bytes;
+use flotilla_kv::answer::Page;
+use flotilla_service::{RangeRoute, Service};
+use std::hash::{BuildHasher, RandomState};
+
+/// Keys that are looked at in one place.
+const KEYS: u32 = 64;
+/// Places beyond the first.
+const JUMPS: u32 = 3;
+
+/// A RANDOMKEY under way.
+pub(crate) struct Draw {
+    range: RangeRoute,
+    /// At the last place where there were any.
+    keys: Vec<Bytes>,
+    jumps: u32,
+    /// It has gone on at the first range after the last.
+    has_wrapped: bool,
+}
+
+/// Below `end`.
+fn drawn(end: usize) -> usize {
+    let draw = RandomState::new().hash_one(end);
+    usize::try_from(draw % end.max(1) as u64).expect("below a size")
+}
+
+impl Draw {
+    /// And what it asks for first.
+    pub(crate) fn new(service: &dyn Service) -> (Draw, Part) {
+        let mut ranges = service.ranges();
+        let range = ranges.swap_remove(drawn(ranges.len()));
+        let part = scan_part(&range, &range.start, None, KEYS);
+        let draw = Draw {
+            range,
+            keys: Vec::new(),
+            jumps: JUMPS,
+            has_wrapped: false,
+        };
+        (draw, part)
+    }
+
+    pub(crate) fn take(&mut self, page: Page, service: &dyn Service) -> Next {
+        if let Some((last, _)) = page.rows.last() {
+            let start = beyond(last);
+            self.keys = page.rows.into_iter().map(|(key, _)| key).collect();
+            self.jumps -= 1;
+            let is_here = self.range.end.as_ref().is_none_or(|end| start < *end);
+            return match self.jumps > 0 && page.next.is_some() && is_here {
+                true => Next::More(scan_part(&self.range, &start, None, KEYS)),
+                false => Next::Done,
+            };
+        }
+        let start = match page.next {
+            _ if !self.keys.is_empty() => return Next::Done,
+            Some(next) => next,
+            None if self.has_wrapped => return Next::Done,
+            None => {
+                self.has_wrapped = true;
+                Bytes::new()
+            }
+        };
+        self.range = range_of(service, &start);
+        Next::More(scan_part(&self.range, &start, None, KEYS))
+    }
+
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        match self.keys.get(drawn(self.keys.len())) {
+            Some(key) => reply.bulk(key),
+            None => reply.null(),
+        }
+    }
+}
+
+/// A place behind this key, near or far.
+fn beyond(key: &[u8]) -> Bytes {
+    const STEPS: usize = 8;
+    let mut start = key[..(drawn(key.len()) + 1).min(key.len())].to_vec();
+    match start.last_mut() {
+        Some(last) => *last = last.saturating_add(u8::try_from(1 + drawn(STEPS)).expect("a few")),
+        None => start.push(0),
+    }
+    start.into()
+}

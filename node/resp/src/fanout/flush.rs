@@ -1,0 +1,117 @@
+//! FLUSHALL. Each range is emptied in steps that list some keys and then delete them by name.
+//!
+//! A deleted key takes disk space until it is merged away, and the store reserves that space by the size of the log entry.
+//! `Command::FlushSpan` deletes thousands of keys with an entry of a few bytes, and could overfill a disk that is nearly
+//! full. It is therefore sent only at the end, for expired keys and for those that were written meanwhile.
+
+use super::part::{Keys, Next, Part, read_part};
+use bytes::Bytes;
+use flotilla_kv::answer::Page;
+use flotilla_kv::{Answer, Command, Query, Scan, Slice};
+use flotilla_service::{Kind, RangeRoute, Target};
+use std::time::Duration;
+
+/// One step deletes at most this many keys, and stops after this many bytes of keys.
+const STEP_KEYS_MAX: usize = 1024;
+const STEP_BYTES_SOFT: usize = 32 << 10;
+
+/// A FLUSHALL under way. Each range is one part.
+pub(crate) struct Flush {
+    ranges: Vec<Progress>,
+    /// The time for which a step whose outcome is unknown is repeated.
+    pub(crate) retry_time: Duration,
+}
+
+struct Progress {
+    range: RangeRoute,
+    /// The first key that is not deleted yet, or `None` once all listed keys are.
+    next: Option<Bytes>,
+    /// The value that `next` gets when the delete in flight has succeeded. `None` if no delete is in flight.
+    after_delete: Option<Option<Bytes>>,
+    /// The number of keys that the next step lists.
+    keys: usize,
+}
+
+impl Flush {
+    /// Returns the command and the first request to each range.
+    pub(crate) fn new(ranges: Vec<RangeRoute>, retry_time: Duration) -> (Flush, Vec<Part>) {
+        let begin = |range: RangeRoute| Progress {
+            next: Some(range.start.clone()),
+            after_delete: None,
+            keys: STEP_KEYS_MAX,
+            range,
+        };
+        let mut ranges: Vec<Progress> = ranges.into_iter().map(begin).collect();
+        let parts = ranges.iter_mut().map(Progress::begin_step).collect();
+        (Flush { ranges, retry_time }, parts)
+    }
+
+    /// Returns the request that begins the current step of a range again.
+    pub(crate) fn repeat(&mut self, part: usize) -> Part {
+        self.ranges[part].begin_step()
+    }
+
+    /// Takes the answer to the last request of a range.
+    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
+        let progress = &mut self.ranges[part];
+        match (answer, progress.after_delete.take()) {
+            (Answer::Page(page), _) => return Next::More(progress.delete(page)),
+            (_, Some(next)) => progress.next = next,
+            (Answer::Integer(0), None) => return Next::Done,
+            (_, None) => {}
+        }
+        Next::More(progress.begin_step())
+    }
+}
+
+impl Progress {
+    fn begin_step(&mut self) -> Part {
+        self.after_delete = None;
+        let (start, end) = (Slice(&self.range.start), self.range.end.as_deref().map(Slice));
+        let Some(next) = &self.next else {
+            return self.write(&self.range.start, &Command::FlushSpan { start, end });
+        };
+        let scan = Scan {
+            start: Slice(next),
+            end,
+            examine: self.keys as u32,
+            ..Scan::default()
+        };
+        Part {
+            keys: Keys::Flushed,
+            ..read_part(self.range.group, next, &Query::Scan(scan))
+        }
+    }
+
+    /// Returns the request that deletes the first keys of `page`.
+    fn delete(&mut self, page: Page) -> Part {
+        let Some((first, _)) = page.rows.first() else {
+            self.next = page.next;
+            return self.begin_step();
+        };
+        let mut bytes = 0;
+        let keys = page.rows.iter().map(|(key, _)| Slice(key));
+        let keys: Vec<Slice<'_>> = keys
+            .take_while(|key| {
+                let has_room = bytes < STEP_BYTES_SOFT;
+                bytes += key.0.len();
+                has_room
+            })
+            .collect();
+        let left_over = page.rows.get(keys.len()).map(|(key, _)| key.clone());
+        self.after_delete = Some(left_over.or(page.next));
+        self.keys = (keys.len() + keys.len().div_ceil(4)).min(STEP_KEYS_MAX);
+        self.write(first, &Command::Delete { keys })
+    }
+
+    fn write(&self, first_key: &Bytes, command: &Command<'_>) -> Part {
+        Part {
+            group: self.range.group,
+            target: Target::Key(first_key.clone()),
+            kind: Kind::Write,
+            payload: command.encode(),
+            answer_bytes: 0,
+            keys: Keys::Flushed,
+        }
+    }
+}

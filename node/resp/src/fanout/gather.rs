@@ -1,0 +1,454 @@
+//! Commands that touch several ranges: their parts' answers become one reply. Some parts take several steps, each of which
+//! goes on at a key, wherever that key is served by then. Each step is atomic, the whole is not. WATCH and EXEC ask one
+//! range, but its answer is about several keys or commands.
+
+use super::counts::{Count, Info};
+use super::cursors::ScanStep;
+use super::draw::Draw;
+use super::flush::Flush;
+use super::part::{Next, Part, keys_part, read_part};
+use super::reading::{Reading, TOO_LONG};
+use crate::limits::{EXEC_BYTES_MAX, GATHERED_BYTES_MAX, WALK_BYTES_SOFT};
+use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::shape::{Shape, failure_text, refusal_text, too_long, unreadable_text, write_answer};
+use crate::protocol::spec::Spec;
+use bytes::Bytes;
+use flotilla_kv::answer::Page;
+use flotilla_kv::limits::LOOKED_KEYS_MAX;
+use flotilla_kv::{Answer, Command, Failure, Query, Scan, Slice, Watched};
+use flotilla_service::{Kind, RangeRoute, Service, Target};
+use multiraft::Outcome;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+/// What becomes of the parts' answers.
+pub(crate) enum Join {
+    /// Their sum.
+    Sum(i64),
+    /// MGET, and EXISTS of many keys.
+    Reading(Box<Reading>),
+    /// DBSIZE.
+    Count(Count),
+    /// All keys that match.
+    Keys {
+        /// The glob.
+        pattern: Bytes,
+        /// Where each part is looking.
+        ranges: Vec<RangeRoute>,
+        /// Found so far.
+        keys: Vec<Bytes>,
+    },
+    /// FLUSHALL.
+    Flush(Flush),
+    /// One page of a scan.
+    Scan(Box<ScanStep>),
+    /// INFO.
+    Info(Box<Info>),
+    /// RANDOMKEY.
+    Draw(Draw),
+    /// Keys in order.
+    Walk(Box<Walk>),
+    /// WATCH.
+    Watch(Arc<Watch>),
+    /// EXEC.
+    Transaction(ExecReply),
+}
+
+/// A FLOTILLA.SCAN under way.
+pub(crate) struct Walk {
+    /// First key after the last; None: to the end.
+    pub(crate) end: Option<Bytes>,
+    /// How many keys at most.
+    pub(crate) limit: u32,
+    /// Reply with values too.
+    pub(crate) values: bool,
+    /// The service's when it began: a later one ends the walk early.
+    pub(crate) layout: u64,
+    /// Found so far.
+    pub(crate) rows: Vec<(Bytes, Option<Bytes>)>,
+    /// Bytes of those.
+    pub(crate) bytes: usize,
+    /// Where the next one goes on; None: the end.
+    pub(crate) next: Option<Bytes>,
+}
+
+/// See the module.
+pub(crate) struct Gather {
+    join: Join,
+    bytes: usize,
+    error: Option<Problem>,
+    /// Some part was done, or may have been.
+    is_begun: bool,
+    /// When the last answer came.
+    heard: Instant,
+}
+
+enum Problem {
+    Refused(Outcome),
+    Failed(Failure),
+    Unreadable,
+    Other(&'static str),
+}
+
+/// Of a write over several ranges.
+const PARTLY: &str =
+    "UNKNOWN some ranges have done their part and others have not: see what is left before you repeat it";
+
+impl Gather {
+    pub(crate) fn new(join: Join) -> Gather {
+        Gather {
+            join,
+            bytes: 0,
+            error: None,
+            is_begun: false,
+            heard: Instant::now(),
+        }
+    }
+
+    /// These parts will be sent as they are, not as a step of a transaction: they may take several steps.
+    pub(crate) fn cut(&mut self, parts: &mut Vec<Part>) {
+        match &mut self.join {
+            Join::Reading(reading) => reading.cut(parts),
+            Join::Sum(_) => *parts = std::mem::take(parts).into_iter().flat_map(cut_delete).collect(),
+            _ => {}
+        }
+    }
+
+    /// Bytes of answers that it keeps for the reply.
+    pub(crate) fn kept(&self) -> usize {
+        match (&self.error, &self.join) {
+            (Some(_), _) | (None, Join::Flush(_)) => 0,
+            (None, Join::Reading(reading)) => reading.kept(),
+            (None, Join::Scan(step)) => step.kept(),
+            (None, _) => self.bytes,
+        }
+    }
+
+    /// Takes one answer.
+    pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Next {
+        let bytes = match outcome {
+            Outcome::Answered(bytes) => bytes,
+            other => return self.miss(part, other),
+        };
+        self.heard = Instant::now();
+        self.bytes += bytes.len();
+        if self.bytes > GATHERED_BYTES_MAX
+            && !matches!(self.join, Join::Reading(_) | Join::Scan(_) | Join::Flush(_))
+        {
+            return self.fail(Problem::Other(TOO_LONG));
+        }
+        match Answer::decode(bytes) {
+            None => {
+                self.is_begun = true;
+                self.fail(Problem::Unreadable)
+            }
+            Some(answer) => self.take_answer(part, answer, service),
+        }
+    }
+
+    /// Takes one answer that is decoded.
+    pub(crate) fn take_answer(&mut self, part: usize, answer: Answer, service: &dyn Service) -> Next {
+        if let Answer::Failed(failure) = answer {
+            let instead = match self.error {
+                None => self.join.instead(part, failure),
+                Some(_) => None,
+            };
+            return instead.map_or_else(|| self.fail(Problem::Failed(failure)), Next::More);
+        }
+        self.is_begun |= !matches!((&self.join, &answer), (Join::Flush(_), Answer::Page(_)));
+        match (&mut self.join, answer) {
+            _ if self.error.is_some() => Next::Done,
+            (Join::Reading(reading), Answer::Values(values)) => match reading.take(part, values) {
+                Ok(next) => next.map_or(Next::Done, Next::More),
+                Err(text) => self.fail(Problem::Other(text)),
+            },
+            (join, answer) => join.take(part, answer, service),
+        }
+    }
+
+    /// Handles a part without an answer. A flush is repeated, because the fence keeps the first attempt from following the second.
+    fn miss(&mut self, part: usize, outcome: Outcome) -> Next {
+        self.is_begun |= outcome == Outcome::Unknown;
+        match &mut self.join {
+            Join::Flush(flush)
+                if outcome == Outcome::Unknown
+                    && self.error.is_none()
+                    && self.heard.elapsed() < flush.retry_time =>
+            {
+                Next::More(flush.repeat(part))
+            }
+            _ => self.fail(Problem::Refused(outcome)),
+        }
+    }
+
+    fn fail(&mut self, problem: Problem) -> Next {
+        self.join.forget();
+        self.error.get_or_insert(problem);
+        Next::Done
+    }
+
+    /// Writes the reply.
+    pub(crate) fn write(self, reply: &mut Reply<'_>, spec: &Spec) {
+        let error: Refused = match self.error {
+            None => return self.join.write(reply),
+            Some(_) if matches!(self.join, Join::Info(_)) => return self.join.write(reply),
+            // Whatever the rest was refused for.
+            Some(Problem::Refused(Outcome::Refused(_)) | Problem::Failed(_))
+                if self.is_begun && spec.flags.contains(&"write") =>
+            {
+                PARTLY.into()
+            }
+            Some(Problem::Refused(outcome)) => refusal_text(&outcome).into(),
+            Some(Problem::Failed(failure)) => failure_text(failure, spec),
+            Some(Problem::Unreadable) => unreadable_text(spec).into(),
+            Some(Problem::Other(text)) => text.into(),
+        };
+        reply.error(&error.0);
+    }
+}
+
+impl Join {
+    pub(crate) fn take(&mut self, part: usize, answer: Answer, service: &dyn Service) -> Next {
+        match (self, answer) {
+            (Join::Info(info), answer) => return info.take(part, answer),
+            (Join::Count(count), answer) => return count.take(part, answer),
+            (Join::Sum(sum), Answer::Integer(number)) => *sum += number,
+            (
+                Join::Keys {
+                    pattern,
+                    ranges,
+                    keys,
+                },
+                Answer::Page(page),
+            ) => {
+                keys.extend(page.rows.into_iter().map(|(key, _)| key));
+                if let Some(next) = page.next {
+                    return Next::More(keys_part(&ranges[part], &next, pattern));
+                }
+            }
+            (Join::Flush(flush), answer) => return flush.take(part, answer),
+            (Join::Walk(walk), Answer::Page(page)) => return walk.take(page, service),
+            (Join::Scan(step), Answer::Page(page)) => return step.take(page, service),
+            (Join::Draw(draw), Answer::Page(page)) => return draw.take(page, service),
+            (Join::Watch(watch), Answer::Values(versions)) => watch.settle(Some(versions)),
+            (Join::Transaction(replies), Answer::Many(answers)) => return replies.take(answers, service),
+            (Join::Transaction(replies), Answer::Nil) => replies.void(),
+            (_, other) => unreachable!("{other:?}"),
+        }
+        Next::Done
+    }
+
+    /// What to ask for after such a refusal.
+    pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
+        match (self, failure) {
+            (Join::Info(info), failure) => info.instead(part, failure),
+            (Join::Reading(reading), Failure::Undecodable) => reading.ask_for_all(part),
+            (Join::Count(count), failure) => count.instead(part, failure),
+            _ => None,
+        }
+    }
+
+    /// It has failed: there will be nothing to reply.
+    fn forget(&mut self) {
+        match self {
+            Join::Keys { keys, .. } => *keys = Vec::new(),
+            Join::Reading(reading) => reading.forget(),
+            Join::Watch(watch) => watch.settle(None),
+            Join::Walk(walk) => walk.rows = Vec::new(),
+            Join::Info(info) => info.give_up(),
+            Join::Sum(_)
+            | Join::Count(_)
+            | Join::Flush(..)
+            | Join::Scan(_)
+            | Join::Draw(_)
+            | Join::Transaction(_) => {}
+        }
+    }
+
+    fn write(self, reply: &mut Reply<'_>) {
+        match self {
+            Join::Sum(sum) => reply.integer(sum),
+            Join::Flush(..) | Join::Watch(_) => reply.ok(),
+            Join::Transaction(replies) => replies.write(reply),
+            Join::Reading(reading) => reading.write(reply),
+            Join::Count(count) => count.write(reply),
+            Join::Keys { mut keys, .. } => {
+                keys.sort_unstable();
+                reply.keys(&keys);
+            }
+            Join::Walk(walk) => walk.write(reply),
+            Join::Scan(step) => step.write(reply),
+            Join::Draw(draw) => draw.write(reply),
+            Join::Info(info) => info.write(reply),
+        }
+    }
+}
+
+impl Walk {
+    /// Goes on until there are as many keys as were asked for.
+    fn take(&mut self, page: Page, service: &dyn Service) -> Next {
+        let size = |(key, value): &(Bytes, Option<Bytes>)| key.len() + value.as_ref().map_or(0, Bytes::len);
+        self.bytes += page.rows.iter().map(size).sum::<usize>();
+        self.rows.extend(page.rows);
+        self.next = page.next;
+        let is_full = self.rows.len() >= self.limit as usize || self.bytes >= WALK_BYTES_SOFT;
+        if self.next.is_none() || is_full || service.layout() != self.layout {
+            return Next::Done;
+        }
+        Next::More(self.part(self.next.as_deref().unwrap_or_default(), service))
+    }
+
+    /// The next step, from this key on.
+    pub(crate) fn part(&self, start: &[u8], service: &dyn Service) -> Part {
+        let found = u32::try_from(self.rows.len()).expect("limited by WALK_KEYS_MAX");
+        let scan = Scan {
+            start: Slice(start),
+            end: self.end.as_deref().map(Slice),
+            examine: self.limit - found,
+            values: self.values,
+            ..Scan::default()
+        };
+        read_part(service.group_of(start), start, &Query::Scan(scan))
+    }
+
+    fn write(self, reply: &mut Reply<'_>) {
+        reply.array(2);
+        match &self.next {
+            Some(next) => reply.bulk(next),
+            None => reply.null(),
+        }
+        reply.array(self.rows.len() << usize::from(self.values));
+        for (key, value) in &self.rows {
+            reply.bulk(key);
+            value.iter().for_each(|value| reply.bulk(value));
+        }
+    }
+}
+
+/// Each replica removes all keys of an entry in one go, so many of them take several entries.
+fn cut_delete(part: Part) -> Vec<Part> {
+    let Ok(Command::Delete { keys }) = Command::decode(&part.payload) else {
+        return vec![part];
+    };
+    if part.kind != Kind::Write || keys.len() <= LOOKED_KEYS_MAX {
+        return vec![part];
+    }
+    let of_some = |keys: &[Slice<'_>]| Part {
+        target: Target::Key(Bytes::copy_from_slice(keys[0].0)),
+        payload: Command::Delete { keys: keys.to_vec() }.encode(),
+        ..part.clone()
+    };
+    keys.chunks(LOOKED_KEYS_MAX).map(of_some).collect()
+}
+
+/// What WATCH saw.
+pub(crate) struct Watch {
+    pub(crate) keys: Vec<Bytes>,
+    /// Unset: not answered yet. None: it failed.
+    versions: OnceLock<Option<Vec<Option<u64>>>>,
+}
+
+impl Watch {
+    pub(crate) fn new(keys: &[Slice<'_>]) -> Watch {
+        Watch {
+            keys: keys.iter().map(|key| Bytes::copy_from_slice(key.0)).collect(),
+            versions: OnceLock::new(),
+        }
+    }
+
+    /// True once the range has answered.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.versions.get().is_some()
+    }
+
+    /// The range's answer; None: there is none.
+    pub(crate) fn settle(&self, values: Option<Vec<Option<Bytes>>>) {
+        let version =
+            |bytes: Bytes| u64::from_le_bytes(bytes[..].try_into().expect("a version has eight bytes"));
+        let versions = values.map(|values| values.into_iter().map(|value| value.map(version)).collect());
+        self.versions.get_or_init(|| versions);
+    }
+
+    pub(crate) fn watched(&self) -> Option<impl Iterator<Item = Watched<'_>>> {
+        let versions = self.versions.get()?.as_ref()?;
+        let pairs = self.keys.iter().zip(versions);
+        Some(pairs.map(|(key, version)| Watched {
+            key: Slice(key),
+            version: *version,
+        }))
+    }
+}
+
+/// What EXEC replies, once its range has answered.
+#[derive(Default)]
+pub(crate) struct ExecReply {
+    pub(crate) steps: Vec<StepReply>,
+    /// A watched key had changed: nothing was done.
+    is_void: bool,
+    /// The transaction, while the range is asked how long the values are that it replies with.
+    pub(crate) held_back: Option<Part>,
+    /// They are too long: nothing was done.
+    is_too_long: bool,
+}
+
+/// What EXEC replies for one of the queued commands.
+pub(crate) enum StepReply {
+    Ready(Bytes),
+    Shaped(&'static Spec, Shape),
+    Answered(&'static Spec, Shape, Answer),
+    Gathered(&'static Spec, Gather),
+}
+
+impl ExecReply {
+    /// A watched key had changed.
+    pub(crate) fn void(&mut self) {
+        self.is_void = true;
+    }
+
+    /// Takes the answers of the steps, in order.
+    pub(crate) fn take(&mut self, answers: Vec<Answer>, service: &dyn Service) -> Next {
+        if let Some(transaction) = self.held_back.take() {
+            const AROUND_BYTES: u64 = 16;
+            let length = |answer: &Answer| match answer {
+                Answer::Integer(length) => length.unsigned_abs() + AROUND_BYTES,
+                _ => AROUND_BYTES,
+            };
+            self.is_too_long = answers.iter().map(length).sum::<u64>() > EXEC_BYTES_MAX as u64;
+            return match self.is_too_long {
+                true => Next::Done,
+                false => Next::More(transaction),
+            };
+        }
+        let mut answers = answers.into_iter();
+        let mut next = || answers.next().expect("one answer a step");
+        for step in &mut self.steps {
+            match step {
+                StepReply::Ready(_) => {}
+                StepReply::Shaped(spec, shape) => *step = StepReply::Answered(spec, shape.clone(), next()),
+                StepReply::Gathered(_, gather) => {
+                    gather.take_answer(0, next(), service); // commands that take several steps are not queued
+                }
+                StepReply::Answered(..) => unreachable!("answers come once"),
+            }
+        }
+        Next::Done
+    }
+
+    pub(crate) fn write(self, reply: &mut Reply<'_>) {
+        if self.is_void {
+            return reply.null_array();
+        }
+        if self.is_too_long {
+            return reply.error(too_long());
+        }
+        reply.array(self.steps.len());
+        for step in self.steps {
+            match step {
+                StepReply::Ready(bytes) => reply.out.extend_from_slice(&bytes),
+                StepReply::Answered(spec, shape, answer) => write_answer(reply, spec, &shape, &answer),
+                StepReply::Gathered(spec, gather) => gather.write(reply, spec),
+                StepReply::Shaped(..) => unreachable!("written once all steps are answered"),
+            }
+        }
+    }
+}

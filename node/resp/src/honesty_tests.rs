@@ -1,0 +1,163 @@
+//! No reply says that nothing was changed where something was, and nothing is changed without its reply.
+
+use crate::RespOptions;
+use crate::tests::Rig;
+use flotilla_kv::feature_level::FENCING_LEVEL;
+use flotilla_service::Kind;
+use multiraft::{Outcome, Refusal};
+use std::time::Duration;
+
+const NO_LEADER: Outcome = Outcome::Refused(Refusal::NotLeader(None));
+
+/// Two ranges are asked; they answer so, None: as always.
+fn replied(rig: &mut Rig, command: &str, outcomes: [Option<Outcome>; 2]) -> String {
+    rig.service.hold();
+    assert_eq!(rig.send(command), "");
+    let mut reply = String::new();
+    for outcome in outcomes {
+        match outcome {
+            Some(outcome) => rig.service.refuse(0, outcome),
+            None => rig.service.release(0),
+        }
+        reply += &rig.turn();
+    }
+    reply
+}
+
+#[test]
+fn a_write_that_only_some_ranges_did_does_not_say_that_nothing_was_changed() {
+    let mut rig = Rig::new(RespOptions::default());
+    for name in ["DEL", "UNLINK"] {
+        let command = format!("{name} a z\r\n");
+        for some in [
+            [None, Some(NO_LEADER)],
+            [Some(NO_LEADER), None],
+            [Some(NO_LEADER), Some(Outcome::Unknown)],
+            [Some(Outcome::Unknown), Some(NO_LEADER)],
+            [None, Some(Outcome::Refused(Refusal::Stopping))],
+        ] {
+            let reply = replied(&mut rig, &command, some.clone());
+            assert!(reply.starts_with("-UNKNOWN "), "{some:?}: {reply}");
+            assert!(!reply.contains("nothing was changed"), "{reply}");
+        }
+        let reply = replied(&mut rig, &command, [Some(NO_LEADER), Some(NO_LEADER)]);
+        assert!(reply.starts_with("-CLUSTERDOWN "), "{reply}");
+    }
+    let reply = replied(&mut rig, "EXISTS a z\r\n", [None, Some(NO_LEADER)]);
+    assert!(reply.starts_with("-CLUSTERDOWN "), "{reply}");
+}
+
+fn flushing(request_timeout: Duration) -> Rig {
+    Rig::new(RespOptions {
+        allow_flush: true,
+        request_timeout,
+        ..RespOptions::default()
+    })
+}
+
+/// Sends FLUSHALL to two ranges with a key each. Their deletes end with these `outcomes`, and all other requests succeed.
+fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
+    rig.send("SET a 1\r\nSET z 1\r\n");
+    let mut reply = rig.finish();
+    assert_eq!(replied(rig, "FLUSHALL\r\n", [None, None]), "", "after {reply}");
+    reply = replied(rig, "", outcomes);
+    reply + &rig.finish()
+}
+
+impl Rig {
+    /// Answers all requests, also those that follow from the answers. Returns the replies.
+    fn finish(&mut self) -> String {
+        let mut replies = String::new();
+        while !self.service.held().is_empty() {
+            replies += &self.release(0);
+        }
+        replies
+    }
+}
+
+#[test]
+fn a_flush_whose_answer_is_lost_goes_on() {
+    let mut rig = flushing(Duration::from_secs(60));
+    assert_eq!(flushed(&mut rig, [Some(Outcome::Unknown), None]), "+OK\r\n");
+    assert_eq!(replied(&mut rig, "EXISTS a z\r\n", [None, None]), ":0\r\n");
+    let reply = flushed(&mut rig, [None, Some(NO_LEADER)]);
+    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
+    let reply = flushed(&mut rig, [Some(NO_LEADER), Some(NO_LEADER)]);
+    assert!(reply.starts_with("-CLUSTERDOWN "), "{reply}");
+    let reply = flushed(&mut flushing(Duration::ZERO), [Some(Outcome::Unknown), None]);
+    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
+}
+
+#[test]
+fn a_flush_whose_answer_is_lost_is_not_repeated_without_a_fence() {
+    let mut rig = flushing(Duration::from_secs(60));
+    rig.service.set_rules(FENCING_LEVEL - 1);
+    let reply = flushed(&mut rig, [Some(Outcome::Unknown), None]);
+    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
+}
+
+#[test]
+fn a_flush_names_the_keys_that_it_deletes_and_nothing_overtakes_it() {
+    let mut rig = flushing(Duration::from_secs(60));
+    for number in 0..300 {
+        assert_eq!(rig.send(&format!("SET a{number:01000} 1\r\n")), "+OK\r\n");
+    }
+    rig.service.hold();
+    let mut replies = rig.send(&format!(
+        "FLUSHALL\r\nGET a{:01000}\r\nSET b 1\r\nDBSIZE\r\n",
+        299
+    ));
+    let mut writes = 0;
+    while let Some((_, kind)) = rig.service.held().first() {
+        writes += usize::from(*kind == Kind::Write);
+        replies += &rig.release(0);
+    }
+    assert_eq!(replies, "+OK\r\n$-1\r\n+OK\r\n:1\r\n");
+    assert_eq!(
+        writes,
+        10 + 2 + 1,
+        "deletes of 33 keys, the last step in each range, and SET"
+    );
+}
+
+/// A transaction that takes 40 values of 1 MiB.
+fn take_all(rig: &mut Rig) -> String {
+    let keys = || (0..40).map(|number| format!("{{q}}{number}"));
+    for key in keys() {
+        assert_eq!(rig.send(&format!("SETRANGE {key} 1048575 x\r\n")), ":1048576\r\n");
+    }
+    rig.send("MULTI\r\n");
+    for key in keys() {
+        rig.send(&format!("GETDEL {key}\r\n"));
+    }
+    rig.send("INCR {q}n\r\n");
+    rig.send("EXEC\r\n")
+}
+
+#[test]
+fn a_transaction_whose_replies_are_too_long_changes_nothing() {
+    for rules in [u16::MAX, 1] {
+        let mut rig = Rig::new(RespOptions::default());
+        rig.service.set_rules(rules);
+        let reply = take_all(&mut rig);
+        assert!(reply.starts_with("-EXECABORT "), "{reply}");
+        assert!(reply.ends_with("nothing was changed\r\n"), "{reply}");
+        assert_eq!(rig.send("EXISTS {q}0 {q}39 {q}n\r\n"), ":2\r\n");
+    }
+}
+
+#[test]
+fn while_older_nodes_are_there_a_lost_reply_does_not_read_as_if_nothing_was_done() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.set_rules(1);
+    rig.send("MULTI\r\n");
+    for number in 0..40 {
+        rig.send(&format!(
+            "SETRANGE {{q}}{number} 1048575 x\r\nGETDEL {{q}}{number}\r\n"
+        ));
+    }
+    rig.send("INCR {q}n\r\n");
+    let reply = rig.send("EXEC\r\n");
+    let lost = reply.matches("\r\n-UNKNOWN ").count();
+    assert_eq!((lost, reply.matches("-ERR").count()), (18, 0));
+}

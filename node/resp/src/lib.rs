@@ -1,0 +1,116 @@
+//! The Redis gateway: RESP2 and RESP3 over TCP to requests of the service, and back. It holds no data and decides
+//! nothing about it: routing, retries and deadlines are the service's, what commands do is the state machine's.
+//!
+//! Each of these modules uses only the ones before it:
+//!
+//! 1. `protocol` parses commands and writes replies.
+//! 2. `fanout` spreads one command over several ranges or steps, and combines the answers.
+//! 3. `commands` has one file for each family of commands.
+//! 4. `connection` serves a socket, and keeps the commands of a pipeline in order.
+
+mod commands;
+mod connection;
+mod fanout;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod limits;
+mod node;
+mod protocol;
+mod room;
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+#[cfg(test)]
+mod honesty_tests;
+#[cfg(test)]
+mod tests;
+
+pub use node::{RespCounters, RespOptions};
+
+use flotilla_service::Service;
+use node::{Client, Node};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::gateway::resp";
+
+/// Serves clients until `shutdown` turns true (or its sender is gone), then until their replies are sent.
+pub async fn serve(
+    listener: TcpListener,
+    service: Arc<dyn Service>,
+    options: RespOptions,
+    mut shutdown: watch::Receiver<bool>,
+) {
+    let node = Arc::new(Node::new(service, options));
+    let mut connections = tokio::task::JoinSet::new();
+    while !*shutdown.borrow() {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((stream, address)) => take(&node, stream, address, &shutdown, &mut connections),
+                // Out of descriptors, or the peer was faster: pause so that this does not spin.
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, %error, "could not accept a connection");
+                    // pace: out of descriptors, most likely: let some connections end.
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            },
+            Some(_) = connections.join_next() => {}
+            changed = shutdown.changed() => if changed.is_err() { break },
+        }
+    }
+    drop(listener);
+    while connections.join_next().await.is_some() {}
+}
+
+/// After a failed accept.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Clients that are told at the same time that they are too many; more are hung up on, as each takes a descriptor.
+const REFUSED_AT_ONCE: usize = 64;
+
+/// Begins to serve a connection, or refuses it.
+fn take(
+    node: &Arc<Node>,
+    stream: TcpStream,
+    address: SocketAddr,
+    shutdown: &watch::Receiver<bool>,
+    connections: &mut tokio::task::JoinSet<()>,
+) {
+    let id = node.options.counters.connections.fetch_add(1, Ordering::Relaxed) + 1;
+    if connections.len() >= node.options.clients_max {
+        node.options
+            .counters
+            .connections_refused
+            .fetch_add(1, Ordering::Relaxed);
+        if connections.len() < node.options.clients_max + REFUSED_AT_ONCE {
+            connections.spawn(refuse(stream));
+        }
+        return;
+    }
+    let Ok(local) = stream.local_addr() else { return };
+    let client = Arc::new(Client {
+        id,
+        address,
+        local,
+        since: Instant::now(),
+        facts: Mutex::default(),
+    });
+    let (node, shutdown) = (node.clone(), shutdown.clone());
+    connections.spawn(async move {
+        node.enter(&client);
+        connection::run(node.clone(), client.clone(), stream, shutdown).await;
+        node.leave(&client);
+    });
+}
+
+async fn refuse(mut stream: TcpStream) {
+    let text = b"-ERR max number of clients reached\r\n";
+    let _ = tokio::time::timeout(ACCEPT_PAUSE, stream.write_all(text)).await;
+}

@@ -1,0 +1,7 @@
+//! The Redis protocol: parses commands from bytes, and writes the answers of ranges as replies.
+
+pub(crate) mod bits;
+pub(crate) mod codec;
+pub(crate) mod reply;
+pub(crate) mod shape;
+pub(crate) mod spec;

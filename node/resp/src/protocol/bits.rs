@@ -1,0 +1,99 @@
+//! Counts and finds bits of a value that was read, for BITCOUNT and BITPOS.
+
+use super::reply::{Refused, Reply};
+use std::ops::Range;
+
+/// Which part of a value BITCOUNT and BITPOS look at.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Bits {
+    /// As they were given; None: everything.
+    pub(crate) start: Option<i64>,
+    pub(crate) end: Option<i64>,
+    /// They count bits, not bytes.
+    pub(crate) in_bits: bool,
+}
+
+impl Bits {
+    /// Both count from the end, in the wrong order.
+    pub(crate) fn is_reversed(&self) -> bool {
+        matches!((self.start, self.end), (Some(start @ ..0), Some(end @ ..0)) if start > end)
+    }
+
+    /// The first bit, and the one after the last.
+    fn of(&self, value: &[u8]) -> Range<usize> {
+        let unit = if self.in_bits { 1 } else { 8 };
+        let length = (value.len() * 8 / unit) as i64;
+        let from_end = |at: i64| {
+            if at < 0 {
+                length.saturating_add(at).max(0)
+            } else {
+                at
+            }
+        };
+        let (start, end) = (self.start.unwrap_or(0), self.end.unwrap_or(-1));
+        let (first, last) = (from_end(start), from_end(end).min(length - 1));
+        if first > last {
+            return 0..0;
+        }
+        let bits = |at: i64| usize::try_from(at).expect("within the value") * unit;
+        bits(first)..bits(last + 1)
+    }
+}
+
+fn count(value: &[u8], bits: Range<usize>) -> u32 {
+    let is_in = |at: usize| bits.contains(&at);
+    let ones = |at: usize| match is_in(at * 8) && is_in(at * 8 + 7) {
+        true => value[at].count_ones(),
+        false => (at * 8..at * 8 + 8)
+            .filter(|at| is_in(*at) && bit(value, *at))
+            .count() as u32,
+    };
+    (bits.start / 8..bits.end.div_ceil(8)).map(ones).sum()
+}
+
+fn find(value: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
+    let without = if wanted { 0x00 } else { 0xff };
+    let mut at = bits.start;
+    while at < bits.end {
+        match value[at / 8] == without {
+            true => at = (at / 8 + 1) * 8,
+            false if bit(value, at) == wanted => return Some(at),
+            false => at += 1,
+        }
+    }
+    None
+}
+
+fn bit(value: &[u8], at: usize) -> bool {
+    value[at / 8] & (0x80 >> (at % 8)) != 0
+}
+
+/// The reply to BITCOUNT. What is wrong with its arguments does not matter where there is no key.
+pub(crate) fn write_count(reply: &mut Reply<'_>, value: Option<&[u8]>, part: &Result<Bits, Refused>) {
+    match (value, part) {
+        (None, _) => reply.integer(0),
+        (Some(_), Err(error)) => reply.error(&error.0),
+        // As in Redis, even where both are before the beginning.
+        (Some(_), Ok(part)) if part.is_reversed() => reply.integer(0),
+        (Some(value), Ok(part)) => reply.integer(count(value, part.of(value)).into()),
+    }
+}
+
+/// The reply to BITPOS. Behind a value there are zeros without end, unless an end was given.
+pub(crate) fn write_position(
+    reply: &mut Reply<'_>,
+    value: Option<&[u8]>,
+    wanted: bool,
+    part: &Result<Bits, Refused>,
+) {
+    match (value, part) {
+        (None, _) => reply.integer(if wanted { -1 } else { 0 }),
+        (Some(_), Err(error)) => reply.error(&error.0),
+        (Some(value), Ok(part)) => {
+            let bits = part.of(value);
+            let found = find(value, bits.clone(), wanted);
+            let behind = (!wanted && part.end.is_none() && !bits.is_empty()).then_some(bits.end);
+            reply.integer(found.or(behind).map_or(-1, |at| at as i64));
+        }
+    }
+}

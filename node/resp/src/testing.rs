@@ -1,0 +1,316 @@
+//! A service without a cluster: several ranges, each one group in memory, and a clock that a test may steer.
+//! It answers within `submit`, or, held back, in the order in which a test lets requests go.
+
+use crate::{RespOptions, serve};
+use bytes::Bytes;
+use flotilla_kv::answer::Page;
+use flotilla_kv::limits::SCAN_EXAMINED_MAX;
+use flotilla_kv::{
+    Answer, Applier, Command, Expiring, Failure, Inherited, Look, Query, Scan, Slice, Span, State,
+    evaluate_within,
+};
+use flotilla_service::{Kind, RangeRoute, Request, Service, Target};
+use multiraft::{GroupId, Outcome, Queried, Stamp, Ticket};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::watch;
+
+/// See the module.
+pub struct MemoryService {
+    ranges: Mutex<Vec<RangeRoute>>,
+    groups: Mutex<BTreeMap<GroupId, Rows>>,
+    /// Milliseconds; 0: the wall clock.
+    clock: AtomicU64,
+    /// See `Service::allows`.
+    rules: AtomicU16,
+    held: Mutex<Option<Vec<(Request, Ticket)>>>,
+    /// Bytes of the longest answer.
+    longest: AtomicUsize,
+    is_old: AtomicBool,
+}
+
+type Rows = BTreeMap<Bytes, Bytes>;
+
+impl MemoryService {
+    /// Ranges divided at these keys; none may lie inside a tag.
+    pub fn new(splits: &[&[u8]]) -> MemoryService {
+        let all = RangeRoute {
+            group: GroupId(GroupId::META.0 + 1),
+            start: Bytes::new(),
+            end: None,
+        };
+        let service = MemoryService {
+            ranges: Mutex::new(vec![all]),
+            groups: Mutex::default(),
+            clock: AtomicU64::new(0),
+            rules: AtomicU16::new(u16::MAX),
+            held: Mutex::default(),
+            longest: AtomicUsize::new(0),
+            is_old: AtomicBool::new(false),
+        };
+        splits.iter().for_each(|at| service.split(at));
+        service
+    }
+
+    /// Divides the range that holds this key, and its keys; their deadlines are lost.
+    pub fn split(&self, at: &[u8]) {
+        let mut ranges = locked(&self.ranges);
+        let group = GroupId(GroupId::META.0 + 1 + ranges.len() as u64);
+        let before = ranges.partition_point(|range| range.start <= at) - 1;
+        let start = Bytes::copy_from_slice(at);
+        let end = ranges[before].end.replace(start.clone());
+        let parent = ranges[before].group;
+        ranges.insert(before + 1, RangeRoute { group, start, end });
+        drop(ranges);
+        let mut groups = locked(&self.groups);
+        let moved = take_from(groups.entry(parent).or_default(), at);
+        groups.insert(group, moved);
+    }
+
+    /// Stops the clock at this many milliseconds since 1970.
+    pub fn set_clock(&self, milliseconds: u64) {
+        self.clock.store(milliseconds, Ordering::Relaxed);
+    }
+
+    /// From now on there are nodes that have only these rules.
+    pub fn set_rules(&self, rules: u16) {
+        self.rules.store(rules, Ordering::Relaxed);
+    }
+
+    /// Bytes of the longest answer so far.
+    pub fn longest_answer(&self) -> usize {
+        self.longest.load(Ordering::Relaxed)
+    }
+
+    /// From now on it understands only what the first version did.
+    pub fn grow_old(&self) {
+        self.is_old.store(true, Ordering::Relaxed);
+    }
+
+    /// Forgets how many keys there are, as ranges do when they are split.
+    pub fn forget_counts(&self) {
+        locked(&self.groups)
+            .values_mut()
+            .for_each(|rows| drop(Inherited::of(rows)));
+    }
+
+    /// Writes a key at once, past all requests that are kept back.
+    pub fn write(&self, key: &str, value: &str) {
+        let (key, value) = (Slice(key.as_bytes()), Slice(value.as_bytes()));
+        let request = Request {
+            target: Target::Key(Bytes::copy_from_slice(key.0)),
+            kind: Kind::Write,
+            payload: Command::Put { key, value }.encode(),
+            timeout: Duration::ZERO,
+        };
+        self.run(&request);
+    }
+
+    /// Keeps requests back from now on.
+    pub fn hold(&self) {
+        locked(&self.held).get_or_insert_default();
+    }
+
+    /// The requests kept back: their groups and kinds.
+    pub fn held(&self) -> Vec<(GroupId, Kind)> {
+        let held = locked(&self.held);
+        held.iter()
+            .flatten()
+            .map(|(request, _)| (self.group(&request.target), request.kind))
+            .collect()
+    }
+
+    /// Answers the request kept back at this position.
+    pub fn release(&self, at: usize) {
+        let (request, ticket) = self.take_held(at);
+        let outcome = self.run(&request);
+        ticket.answer(outcome);
+    }
+
+    /// Ends the request kept back at this position in another way.
+    pub fn refuse(&self, at: usize, outcome: Outcome) {
+        let (_, ticket) = self.take_held(at);
+        ticket.answer(outcome);
+    }
+
+    fn take_held(&self, at: usize) -> (Request, Ticket) {
+        let mut held = locked(&self.held);
+        held.as_mut().expect("requests are held").remove(at)
+    }
+
+    fn group(&self, target: &Target) -> GroupId {
+        match target {
+            Target::Key(key) => self.group_of(key),
+            Target::Group(group) => *group,
+        }
+    }
+
+    fn now(&self) -> Stamp {
+        match self.clock.load(Ordering::Relaxed) {
+            0 => {
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                Stamp(u64::try_from(now.as_millis()).expect("before the year 500 million"))
+            }
+            now => Stamp(now),
+        }
+    }
+
+    fn run(&self, request: &Request) -> Outcome {
+        let group = self.group(&request.target);
+        let ranges = self.ranges();
+        let range = ranges
+            .iter()
+            .find(|range| range.group == group)
+            .expect("a known range");
+        let span = Span {
+            start: &range.start,
+            end: range.end.as_deref(),
+        };
+        let is_new = Look::decode(&request.payload).is_ok() || Expiring::decode(&request.payload).is_ok();
+        if self.is_old.load(Ordering::Relaxed) && is_new {
+            return Outcome::Answered(Answer::Failed(Failure::Undecodable).encode());
+        }
+        let mut groups = locked(&self.groups);
+        let state = groups.entry(group).or_default();
+        let answer = answer(state, span, request, self.now());
+        self.longest.fetch_max(answer.len(), Ordering::Relaxed);
+        Outcome::Answered(answer)
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Removes the keys from `at` on, and puts them into rows of their own.
+fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
+    let mut taken = Rows::new();
+    let mut start = Some(Bytes::copy_from_slice(at));
+    while let Some(from) = start {
+        let page = page_of(rows, &from);
+        for (key, value) in &page.rows {
+            let (key, value) = (Slice(key), Slice(value.as_deref().unwrap_or_default()));
+            run(&mut taken, &Command::Put { key, value });
+            run(rows, &Command::Delete { keys: vec![key] });
+        }
+        start = page.next;
+    }
+    taken
+}
+
+fn run(rows: &mut Rows, command: &Command<'_>) {
+    let mut applier = Applier::begin(rows);
+    applier.command(Stamp(0), &command.encode());
+    applier.finish();
+}
+
+fn page_of(rows: &Rows, start: &[u8]) -> Page {
+    let scan = Query::Scan(Scan {
+        start: Slice(start),
+        examine: SCAN_EXAMINED_MAX,
+        values: true,
+        ..Scan::default()
+    });
+    let page = match evaluate_within(rows, &scan.encode(), Stamp(0), Span::ALL) {
+        Queried::Answer(bytes) => Answer::decode(bytes),
+        Queried::AdvanceClock => None,
+    };
+    match page {
+        Some(Answer::Page(page)) => page,
+        other => unreachable!("{other:?} to a scan of the first moment"),
+    }
+}
+
+fn answer(state: &mut impl State, span: Span<'_>, request: &Request, now: Stamp) -> Bytes {
+    if request.kind == Kind::Write {
+        let mut applier = Applier::begin_within(state, span);
+        let answer = applier.command(now, &request.payload);
+        applier.finish();
+        return answer;
+    }
+    loop {
+        match evaluate_within(state, &request.payload, now, span) {
+            Queried::Answer(answer) => return answer,
+            Queried::AdvanceClock => {
+                let mut applier = Applier::begin(state);
+                applier.stamp(now);
+                applier.finish();
+            }
+        }
+    }
+}
+
+impl Service for MemoryService {
+    fn submit(&self, request: Request, ticket: Ticket) {
+        let mut held = locked(&self.held);
+        if let Some(held) = held.as_mut() {
+            held.push((request, ticket));
+            return;
+        }
+        drop(held);
+        let outcome = self.run(&request);
+        ticket.answer(outcome);
+    }
+
+    fn group_of(&self, key: &[u8]) -> GroupId {
+        let ranges = locked(&self.ranges);
+        ranges[ranges.partition_point(|range| range.start <= key) - 1].group
+    }
+
+    fn ranges(&self) -> Vec<RangeRoute> {
+        locked(&self.ranges).clone()
+    }
+
+    fn layout(&self) -> u64 {
+        locked(&self.ranges).len() as u64
+    }
+
+    fn allows(&self, rules: u16) -> bool {
+        rules <= self.rules.load(Ordering::Relaxed)
+    }
+}
+
+/// A gateway on a free loopback port, served by a thread of its own until this value is dropped.
+pub struct Gateway {
+    /// Where clients connect.
+    pub address: SocketAddr,
+    stop: watch::Sender<bool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Gateway {
+    /// Starts it.
+    pub fn start(service: Arc<dyn Service>, options: RespOptions) -> io::Result<Gateway> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        listener.set_nonblocking(true)?;
+        let address = listener.local_addr()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let (stop, stopped) = watch::channel(false);
+        let listener = {
+            let _entered = runtime.enter();
+            tokio::net::TcpListener::from_std(listener)?
+        };
+        let thread = thread::spawn(move || runtime.block_on(serve(listener, service, options, stopped)));
+        Ok(Gateway {
+            address,
+            stop,
+            thread: Some(thread),
+        })
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        let _ = self.stop.send(true);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,756 @@
+//! The gateway as a whole, without sockets: order, limits, authentication, refusals; and its documentation.
+
+use crate::commands::table::specs;
+use crate::connection::session::Session;
+use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::testing::MemoryService;
+use crate::{Client, Node, RespOptions};
+use flotilla_kv::feature_level::EXEC_LEVEL;
+use flotilla_service::Kind;
+use multiraft::{AnswerSink, GroupId, Outcome, Refusal};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+mod bounds;
+mod joined;
+
+/// A session over two ranges, divided at `m`: groups 2 and 3.
+pub(crate) struct Rig {
+    pub(crate) service: Arc<MemoryService>,
+    session: Session,
+    answers: Arc<Answers>,
+}
+
+#[derive(Default)]
+struct Answers(Mutex<Vec<(u64, Outcome)>>);
+
+impl AnswerSink for Answers {
+    fn answer(&self, number: u64, outcome: Outcome) {
+        self.0.lock().unwrap().push((number, outcome));
+    }
+}
+
+impl Rig {
+    pub(crate) fn new(options: RespOptions) -> Rig {
+        Rig::over(Arc::new(MemoryService::new(&[b"m"])), options)
+    }
+
+    /// At a node of its own.
+    fn over(service: Arc<MemoryService>, options: RespOptions) -> Rig {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+        let client = Client {
+            id: 7,
+            address,
+            local: address,
+            since: Instant::now(),
+            facts: Mutex::default(),
+        };
+        let answers = Arc::new(Answers::default());
+        let node = Arc::new(Node::new(service.clone(), options));
+        let session = Session::new(node, Arc::new(client), answers.clone());
+        Rig {
+            service,
+            session,
+            answers,
+        }
+    }
+
+    /// Sends inline commands, or raw bytes; the replies that are due.
+    pub(crate) fn send(&mut self, input: &str) -> String {
+        self.session.input.extend_from_slice(input.as_bytes());
+        self.turn()
+    }
+
+    pub(crate) fn turn(&mut self) -> String {
+        loop {
+            self.session.advance();
+            let answers = std::mem::take(&mut *self.answers.0.lock().unwrap());
+            if answers.is_empty() {
+                return String::from_utf8_lossy(&self.session.out.split()).into_owned();
+            }
+            for (number, outcome) in answers {
+                self.session.on_answer(number, outcome);
+            }
+        }
+    }
+
+    pub(crate) fn release(&mut self, at: usize) -> String {
+        self.service.release(at);
+        self.turn()
+    }
+}
+
+const LEFT: GroupId = GroupId(2);
+const RIGHT: GroupId = GroupId(3);
+
+#[test]
+fn a_read_after_a_write_waits_for_it_and_sees_it() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.set_rules(EXEC_LEVEL - 1); // each goes for itself
+    rig.service.hold();
+    assert_eq!(rig.send("SET a 1\nGET a\nGET z\nSET a 2\nGET a\n"), "");
+    assert_eq!(
+        rig.service.held(),
+        [(LEFT, Kind::Write), (RIGHT, Kind::Read)],
+        "the other group does not wait"
+    );
+    assert_eq!(rig.release(0), "+OK\r\n");
+    assert_eq!(
+        rig.service.held(),
+        [(RIGHT, Kind::Read), (LEFT, Kind::Read)],
+        "the second write waits for the read"
+    );
+    assert_eq!(rig.release(1), "$1\r\n1\r\n");
+    assert_eq!(
+        rig.release(1),
+        "",
+        "the write is answered, but the read of z comes first"
+    );
+    assert_eq!(rig.release(1), "");
+    assert_eq!(rig.release(0), "$-1\r\n+OK\r\n$1\r\n2\r\n");
+}
+
+#[test]
+fn what_came_before_the_client_ended_its_side_is_still_done() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    let mut replies = rig.send("WATCH a\nMULTI\nSET a 1\nEXEC\n");
+    rig.session.end();
+    replies += &rig.turn();
+    while !rig.service.held().is_empty() {
+        assert!(!rig.session.takes_input() && !rig.session.is_finished());
+        replies += &rig.release(0);
+    }
+    assert_eq!(replies, "+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
+    assert!(rig.session.is_finished());
+}
+
+#[test]
+fn after_a_split_a_key_s_commands_do_not_pass_each_other() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig.send("SET x 1\nSET z 1\n");
+    rig.service.split(b"v");
+    rig.send("GET x\nSET a 1\nGET a\n");
+    let (write, read) = (Kind::Write, Kind::Read);
+    let born = GroupId(4);
+    assert_eq!(
+        rig.service.held(),
+        [(born, write), (born, write)],
+        "nothing new goes out"
+    );
+    assert_eq!(rig.release(1), "");
+    assert_eq!(rig.service.held(), [(born, write)]);
+    assert_eq!(rig.release(0), "+OK\r\n+OK\r\n");
+    assert_eq!(
+        rig.service.held(),
+        [(born, read), (LEFT, write)],
+        "then they flow again"
+    );
+    rig.service.split(b"c");
+    rig.send("SET b 2\n");
+    assert_eq!(rig.service.held().len(), 2, "the second split, too");
+    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(rig.release(0), "+OK\r\n");
+    assert_eq!(rig.service.held(), [(LEFT, read)], "of the first layout");
+    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(rig.release(0), "+OK\r\n");
+}
+
+#[test]
+fn requests_of_one_kind_flow_freely_and_replies_keep_their_order() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig.send("INCR a\nINCR b\nINCR z\nPING\nINCR c\n");
+    assert_eq!(rig.service.held().len(), 4);
+    assert_eq!(rig.release(2), "", "an answer out of turn waits");
+    assert_eq!(rig.release(0), ":1\r\n");
+    assert_eq!(rig.release(0), ":1\r\n:1\r\n+PONG\r\n");
+    assert_eq!(rig.release(0), ":1\r\n");
+}
+
+#[test]
+fn a_read_that_overtook_an_earlier_one_of_its_key_is_asked_again() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig.send("GET a\nGET a\nSTRLEN a\nGET b\nSET a 22\n");
+    assert_eq!(rig.release(2), "");
+    assert_eq!(rig.release(1), "");
+    assert_eq!(rig.release(1), "", "the read of another key may pass");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Read)], "what came early waits");
+    rig.service.write("a", "1");
+    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(
+        rig.service.held(),
+        [(LEFT, Kind::Read); 2],
+        "both go again, the write waits"
+    );
+    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(rig.release(0), ":1\r\n$-1\r\n");
+    assert_eq!(rig.release(0), "+OK\r\n");
+}
+
+#[test]
+fn a_read_of_several_keys_does_not_overtake_one_of_them() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig.send("GET a\nMGET a b\nGET b\n");
+    assert_eq!(rig.release(2), "");
+    assert_eq!(rig.release(1), "");
+    rig.service.write("a", "1");
+    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(rig.release(0), "*2\r\n$1\r\n1\r\n$-1\r\n");
+    assert_eq!(rig.release(0), "$-1\r\n");
+}
+
+#[test]
+fn what_follows_watch_waits_for_it_and_a_transaction_is_one_request() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    let all = "WATCH {a}1\nSET {a}1 x\nMULTI\nINCR {a}2\nGET {a}2\nPING\nEXEC\nGET {a}2\n";
+    assert_eq!(rig.send(all), "");
+    assert_eq!(rig.service.held(), [(RIGHT, Kind::Read)]);
+    assert_eq!(rig.release(0), "+OK\r\n");
+    assert_eq!(rig.release(0), "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n");
+    assert_eq!(rig.service.held(), [(RIGHT, Kind::Write)]);
+    assert_eq!(rig.release(0), "*-1\r\n", "the connection's own write counts");
+    assert_eq!(rig.release(0), "$-1\r\n");
+    rig.send("MULTI\nINCR {a}2\nGET {a}2\nPING\nEXEC\n");
+    assert_eq!(rig.service.held(), [(RIGHT, Kind::Write)]);
+    assert_eq!(rig.release(0), "*3\r\n:1\r\n$1\r\n1\r\n+PONG\r\n");
+}
+
+#[test]
+fn a_transaction_without_what_watch_saw_is_refused() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig.send("WATCH a\n");
+    rig.service.refuse(0, Outcome::Refused(Refusal::Overloaded));
+    assert!(rig.turn().starts_with("-TRYAGAIN "));
+    let replies = rig.send("MULTI\nSET a 1\nEXEC\nMULTI\nSET a 1\nEXEC\n");
+    assert!(replies.contains("-EXECABORT a WATCH failed"), "{replies}");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Write)], "only the second one");
+    rig.service.refuse(0, Outcome::Unknown);
+    assert!(rig.turn().starts_with("-UNKNOWN "));
+}
+
+#[test]
+fn a_connection_does_not_watch_without_end() {
+    let mut rig = Rig::new(RespOptions::default());
+    let watch = format!("WATCH{}\n", " a".repeat(1024));
+    let replies: String = (0..5).map(|_| rig.send(&watch)).collect();
+    assert_eq!(replies.matches("+OK").count(), 3);
+    assert!(replies.ends_with("-ERR a connection watches up to 4096 keys: UNWATCH some\r\n"));
+    assert_eq!(rig.send("UNWATCH\nWATCH a\n"), "+OK\r\n+OK\r\n");
+}
+
+#[test]
+fn a_transaction_has_a_size() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.send("MULTI\n");
+    let value = "v".repeat(1 << 20);
+    let mut replies = String::new();
+    for _ in 0..=PAYLOAD_BYTES_MAX >> 20 {
+        replies += &rig.send(&format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1048576\r\n{value}\r\n"));
+    }
+    assert!(replies.ends_with(&format!(
+        "-ERR the transaction is longer than {PAYLOAD_BYTES_MAX} bytes\r\n"
+    )));
+    assert!(rig.send("EXEC\n").starts_with("-EXECABORT "));
+}
+
+#[test]
+fn writes_to_the_same_key_do_not_overtake_each_other() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig.send("SET a 1\nSET b 1\nSET a 2\nDEL a b\nSET c 1\nMSET {t}a 1 {t}b 1\n");
+    assert_eq!(
+        rig.service.held().len(),
+        3,
+        "the second write to a, and all after it, wait; the other range does not"
+    );
+    rig.release(1);
+    assert_eq!(rig.service.held().len(), 2);
+    rig.release(0);
+    assert_eq!(rig.service.held().len(), 2, "now the second write to a");
+    rig.release(1);
+    assert_eq!(rig.service.held().len(), 2, "now DEL, alone");
+    rig.release(1);
+    assert_eq!(rig.service.held().len(), 2, "now the write to c");
+}
+
+#[test]
+fn commands_over_several_groups_are_gathered() {
+    let mut rig = Rig::new(RespOptions {
+        allow_flush: true,
+        ..RespOptions::default()
+    });
+    assert_eq!(
+        rig.send("SET a 1\nSET z 2\nMGET a nosuch z a\n")
+            .matches("+OK")
+            .count(),
+        2
+    );
+    assert_eq!(
+        rig.send("MGET a nosuch z a\n"),
+        "*4\r\n$1\r\n1\r\n$-1\r\n$1\r\n2\r\n$1\r\n1\r\n"
+    );
+    assert_eq!(
+        rig.send("EXISTS a z z nosuch\nDBSIZE\nKEYS *\n"),
+        ":3\r\n:2\r\n*2\r\n$1\r\na\r\n$1\r\nz\r\n"
+    );
+    assert_eq!(rig.send("DEL a z nosuch\nDBSIZE\n"), ":2\r\n:0\r\n");
+    rig.send("SET a 1\nSET z 2\n");
+    assert_eq!(rig.send("FLUSHALL\nDBSIZE\n"), "+OK\r\n:0\r\n");
+    assert!(
+        rig.send("MSET a 1 b 2\n")
+            .starts_with("-CROSSRANGE the keys of MSET must share a leading {tag}")
+    );
+    assert_eq!(
+        rig.send("MSET {t}a 1 {t}z 2\nMSET a 1 a 2\nMSETNX {t}z 1 {t}y 2\n"),
+        "+OK\r\n+OK\r\n:0\r\n"
+    );
+}
+
+#[test]
+fn a_delete_of_many_keys_takes_several_entries() {
+    let mut rig = Rig::new(RespOptions::default());
+    let names: Vec<String> = (0..5000).map(|number| format!("k{number}")).collect();
+    names
+        .iter()
+        .for_each(|name| drop(rig.send(&format!("SET {name} 1\n"))));
+    rig.service.hold();
+    assert_eq!(
+        rig.send(&format!(
+            "DEL {}\nMULTI\nDEL {{t}}a {{t}}b\nEXEC\n",
+            names.join(" ")
+        )),
+        ""
+    );
+    let (mut replies, mut entries) = (String::new(), 0);
+    while !rig.service.held().is_empty() {
+        replies += &rig.release(0);
+        entries += 1;
+    }
+    assert_eq!(
+        (&*replies, entries),
+        (":5000\r\n+OK\r\n+QUEUED\r\n*1\r\n:0\r\n", 4)
+    );
+}
+
+#[test]
+fn a_scan_walks_over_the_ranges() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.send("SET a 1\nSET b 1\nSET c 1\nSET z 1\n");
+    let reply = rig.send("SCAN 0 COUNT 2\n");
+    let cursor = reply.lines().nth(2).unwrap().to_owned();
+    assert!(
+        cursor.parse::<u64>().unwrap() > 0 && reply.ends_with("*2\r\n$1\r\na\r\n$1\r\nb\r\n"),
+        "{reply}"
+    );
+    assert_eq!(
+        rig.send("SCAN 0 COUNT 2\n"),
+        reply,
+        "the same position has the same cursor"
+    );
+    let reply = rig.send(&format!("SCAN {cursor} COUNT 2\n"));
+    assert!(reply.ends_with("*1\r\n$1\r\nc\r\n"), "{reply}");
+    let cursor = reply.lines().nth(2).unwrap();
+    assert_eq!(
+        rig.send(&format!("SCAN {cursor}\n")),
+        "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nz\r\n"
+    );
+    for unknown in ["12345", "9007199254740993", "18446744073709551615"] {
+        let reply = rig.send(&format!("SCAN {unknown} COUNT 2\n"));
+        assert!(
+            reply.ends_with("*2\r\n$1\r\na\r\n$1\r\nb\r\n"),
+            "it begins anew: {reply}"
+        );
+    }
+    assert_eq!(
+        rig.send("SCAN 0 MATCH z\n"),
+        "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nz\r\n",
+        "an empty page is skipped"
+    );
+}
+
+/// The cursor and the keys of a page.
+fn page(reply: &str) -> (u64, Vec<String>) {
+    let mut lines = reply.lines().skip(2);
+    let cursor = lines.next().and_then(|line| line.parse().ok());
+    let keys = lines.skip(2).step_by(2).map(str::to_owned).collect();
+    (cursor.unwrap_or_else(|| panic!("a page: {reply}")), keys)
+}
+
+/// Scans with a page from each of these nodes in turn; after each page, something is done to the cluster. How often each key was seen.
+fn scan_over(rigs: &mut [Rig], mut meanwhile: impl FnMut(usize, &MemoryService)) -> BTreeMap<String, usize> {
+    let (mut cursor, mut seen) = (0, BTreeMap::new());
+    for turn in 0..1000 {
+        let rig = &mut rigs[turn % rigs.len()];
+        let (next, keys) = page(&rig.send(&format!("SCAN {cursor} COUNT 7\n")));
+        keys.into_iter()
+            .for_each(|key| *seen.entry(key).or_default() += 1);
+        assert!(next < 1 << 53, "{next} is not the same as a double");
+        if next == 0 {
+            return seen;
+        }
+        meanwhile(turn, &rig.service);
+        cursor = next;
+    }
+    panic!("the scan does not end");
+}
+
+#[test]
+fn a_scan_goes_on_at_any_node_while_ranges_split() {
+    let service = Arc::new(MemoryService::new(&[b"m"]));
+    let mut rigs = [(); 3].map(|()| Rig::over(service.clone(), RespOptions::default()));
+    let long = "x".repeat(100);
+    let names: Vec<String> = (0..300).map(|at| format!("{long}{at:03}")).collect();
+    names.iter().for_each(|name| service.write(name, "1"));
+    let seen = scan_over(&mut rigs, |_, _| {});
+    assert!(names.iter().all(|name| seen[name] == 1), "{seen:?}");
+    let seen = scan_over(&mut rigs, |turn, service| match turn {
+        10 => service.split(format!("{long}030").as_bytes()),
+        20 => service.split(format!("{long}2").as_bytes()),
+        _ => {}
+    });
+    assert!(names.iter().all(|name| seen.contains_key(name)), "{seen:?}");
+}
+
+#[test]
+fn a_scan_passes_no_key_where_the_next_one_was_removed() {
+    let service = Arc::new(MemoryService::new(&[b"m"]));
+    let names: Vec<String> = (0..100).map(|at| format!("n{at:02}")).collect();
+    names.iter().for_each(|name| service.write(name, "1"));
+    let mut rigs = [(); 2].map(|()| Rig::over(service.clone(), RespOptions::default()));
+    let mut other = Rig::over(service, RespOptions::default());
+    let seen = scan_over(&mut rigs, |turn, _| {
+        if turn == 4 {
+            assert_eq!(other.send("DEL n35\n"), ":1\r\n");
+        }
+    });
+    assert!(
+        names.iter().all(|name| name == "n35" || seen.contains_key(name)),
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn without_the_password_nothing_but_greetings_is_taken() {
+    let mut rig = Rig::new(RespOptions {
+        password: Some("secret".into()),
+        ..RespOptions::default()
+    });
+    assert_eq!(rig.send("GET a\n"), "-NOAUTH Authentication required.\r\n");
+    assert!(rig.send("HELLO 3\n").starts_with("-NOAUTH HELLO must be called"));
+    for wrong in [
+        "AUTH wrong",
+        "AUTH nobody secret",
+        "AUTH secre",
+        "HELLO 3 AUTH default wrong",
+    ] {
+        let reply = rig.send(&format!("{wrong}\n"));
+        assert_eq!(
+            reply, "-WRONGPASS invalid username-password pair or user is disabled.\r\n",
+            "{wrong}"
+        );
+    }
+    assert!(
+        rig.send("HELLO 3 AUTH default secret SETNAME me\n")
+            .starts_with("%7\r\n$6\r\nserver\r\n")
+    );
+    assert_eq!(rig.send("CLIENT GETNAME\nGET a\n"), "$2\r\nme\r\n_\r\n");
+    assert_eq!(
+        rig.send("RESET\nGET a\n"),
+        "+RESET\r\n-NOAUTH Authentication required.\r\n"
+    );
+    assert_eq!(
+        rig.send("*11\r\n"),
+        "-ERR Protocol error: unauthenticated multibulk length\r\n"
+    );
+    assert!(rig.session.is_finished());
+}
+
+#[test]
+fn nothing_in_an_http_request_is_executed() {
+    for head in ["POST / HTTP/1.1\r\n", "Host: localhost\r\n"] {
+        let mut rig = Rig::new(RespOptions::default());
+        assert_eq!(
+            rig.send(&format!("{head}\r\nSET smuggled 1\r\n")),
+            "-ERR this port speaks the Redis protocol, not HTTP\r\n"
+        );
+        assert!(rig.session.is_finished());
+    }
+}
+
+#[test]
+fn keys_and_values_have_limits_that_do_not_end_the_connection() {
+    let mut rig = Rig::new(RespOptions {
+        key_bytes_max: 4,
+        value_bytes_max: 8,
+        ..RespOptions::default()
+    });
+    assert_eq!(
+        rig.send("SET 12345 v\n"),
+        "-ERR key too long: 5 bytes, this node takes up to 4\r\n"
+    );
+    assert_eq!(
+        rig.send("MGET a 12345\n"),
+        "-ERR key too long: 5 bytes, this node takes up to 4\r\n"
+    );
+    assert_eq!(
+        rig.send("SET k 123456789\n"),
+        "-ERR argument too long: 9 bytes, this node takes up to 8\r\n"
+    );
+    assert_eq!(rig.send("SET k 12345678\n"), "+OK\r\n");
+    assert!(
+        rig.send("APPEND k 9\n")
+            .starts_with("-ERR string exceeds maximum allowed size")
+    );
+    assert!(
+        rig.send("SETRANGE k 8 9\n")
+            .starts_with("-ERR string exceeds maximum allowed size")
+    );
+    assert_eq!(rig.send("GET k\n"), "$8\r\n12345678\r\n");
+}
+
+#[test]
+fn refusals_say_whether_anything_was_changed() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    let cases = [
+        (Outcome::Refused(Refusal::NotLeader(None)), "-CLUSTERDOWN "),
+        (Outcome::Refused(Refusal::Overloaded), "-TRYAGAIN overloaded"),
+        (Outcome::Refused(Refusal::NoSpace), "-OOM disk space is short"),
+        (
+            Outcome::Refused(Refusal::Stopping),
+            "-TRYAGAIN this node is stopping",
+        ),
+        (Outcome::Unknown, "-UNKNOWN the outcome is not known"),
+    ];
+    for (outcome, expected) in cases {
+        for command in ["SET a 1\n", "MGET a z\n"] {
+            rig.send(command);
+            while !rig.service.held().is_empty() {
+                rig.service.refuse(0, outcome.clone());
+            }
+            let reply = rig.turn();
+            assert!(
+                reply.starts_with(expected) && reply.matches("\r\n").count() == 1,
+                "{command} {reply}"
+            );
+        }
+    }
+}
+
+#[test]
+fn flushing_is_off_unless_allowed() {
+    let mut rig = Rig::new(RespOptions::default());
+    assert!(
+        rig.send("FLUSHALL\n")
+            .starts_with("-NOPERM FLUSHALL is switched off")
+    );
+    assert!(rig.send("FLUSHDB ASYNC\n").starts_with("-NOPERM"));
+    assert_eq!(rig.send("FLUSHALL NOW\n"), "-ERR syntax error\r\n");
+}
+
+#[test]
+fn client_reply_off_and_skip_silence_replies() {
+    let mut rig = Rig::new(RespOptions::default());
+    assert_eq!(rig.send("CLIENT REPLY SKIP\nSET a 1\nGET a\n"), "$1\r\n1\r\n");
+    assert_eq!(rig.send("CLIENT REPLY OFF\nSET a 2\nPING\nnosuch\nGET a\n"), "");
+    assert_eq!(rig.send("CLIENT REPLY ON\nGET a\n"), "+OK\r\n$1\r\n2\r\n");
+    assert_eq!(
+        rig.send("CLIENT REPLY SKIP\nCLIENT REPLY ON\nPING\n"),
+        "+OK\r\n+PONG\r\n"
+    );
+    assert_eq!(
+        rig.send("CLIENT REPLY SKIP\nCLIENT REPLY SKIP\nPING\nPING\n"),
+        "+PONG\r\n"
+    );
+}
+
+#[test]
+fn after_a_database_that_there_is_not_nothing_is_done_in_this_one() {
+    let mut rig = Rig::new(RespOptions::default());
+    let refused = "-ERR this connection chose another database than 0";
+    assert_eq!(rig.send("SELECT 1\n"), "-ERR DB index is out of range\r\n");
+    for command in ["SET a 1", "GET a", "DBSIZE", "MGET a b", "OBJECT ENCODING a"] {
+        assert!(
+            rig.send(&format!("{command}\n")).starts_with(refused),
+            "{command}"
+        );
+    }
+    assert_eq!(rig.send("PING\n"), "+PONG\r\n");
+    assert_eq!(rig.send("SELECT 0\nEXISTS a\n"), "+OK\r\n:0\r\n");
+    let replies = rig.send("MULTI\nSELECT 1\nSET a 1\nEXEC\n");
+    assert!(
+        replies.contains(&format!("*2\r\n-ERR DB index is out of range\r\n{refused}")),
+        "{replies}"
+    );
+    assert_eq!(rig.send("RESET\nEXISTS a\n"), "+RESET\r\n:0\r\n");
+}
+
+#[test]
+fn keys_that_must_be_together_are_named() {
+    let mut rig = Rig::new(RespOptions::default());
+    for (command, keys) in [
+        ("MSET order:1 a order:2 b", "'order:1' and 'order:2' do not"),
+        ("RENAME {a}1 {b}1", "'{a}1' and '{b}1' do not"),
+        ("WATCH one two", "'one' and 'two' do not"),
+        ("COPY one two", "'one' and 'two' do not"),
+        ("BITOP AND {a}1 {a}2 three", "'{a}1' and 'three' do not"),
+    ] {
+        let reply = rig.send(&format!("{command}\n"));
+        assert!(
+            reply.starts_with("-CROSSRANGE ") && reply.contains(keys),
+            "{reply}"
+        );
+    }
+}
+
+#[test]
+fn commands_that_older_nodes_do_not_know_wait_for_them() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.set_rules(1);
+    for command in ["SETBIT a 1 1", "COPY {a}1 {a}2", "BITOP NOT {a}1 {a}2"] {
+        assert!(
+            rig.send(&format!("{command}\n"))
+                .contains("needs all nodes to have this version")
+        );
+    }
+}
+
+#[test]
+fn info_counts_keys_unless_a_range_does_not_answer() {
+    let mut rig = Rig::new(RespOptions::default());
+    let counted = "$44\r\n# Keyspace\r\ndb0:keys=2,expires=0,avg_ttl=0\r\n\r\n";
+    rig.send("SET a 1\nSET z 1\n");
+    assert_eq!(rig.send("INFO keyspace\n"), counted);
+    rig.service.hold();
+    rig.send("INFO keyspace cluster\n");
+    rig.service.refuse(0, Outcome::Refused(Refusal::Overloaded));
+    let mut reply = rig.turn();
+    while !rig.service.held().is_empty() {
+        reply += &rig.release(0);
+    }
+    assert_eq!(reply, "$30\r\n# Cluster\r\ncluster_enabled:0\r\n\r\n");
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.grow_old();
+    rig.send("SET a 1\nSET z 1\n");
+    assert!(
+        rig.send("INFO keyspace\n").ends_with("db0:keys=2\r\n\r\n"),
+        "as far as older nodes can tell"
+    );
+}
+
+#[test]
+fn after_quit_nothing_more_is_done() {
+    let mut rig = Rig::new(RespOptions::default());
+    assert_eq!(rig.send("SET a 1\nQUIT\nSET a 2\n"), "+OK\r\n+OK\r\n");
+    assert!(rig.session.is_finished());
+}
+
+#[test]
+fn a_pipeline_longer_than_the_limit_is_taken_in_parts() {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    let count = crate::limits::PIPELINE_COMMANDS_MAX + 10;
+    rig.send(
+        &(0..count)
+            .map(|number| format!("INCR a{number}\n"))
+            .collect::<String>(),
+    );
+    assert_eq!(rig.service.held().len(), count - 10);
+    assert!(!rig.session.wants_input(), "no more is read meanwhile");
+    let mut replies = String::new();
+    while !rig.service.held().is_empty() {
+        replies += &rig.release(0);
+    }
+    assert_eq!(replies.lines().count(), count);
+    assert_eq!(replies.matches(":1\r\n").count(), count);
+}
+
+#[test]
+fn a_conversation_reads_the_same_wherever_it_is_cut() {
+    let input = "HELLO 3\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$4\r\n\r\n*1\r\nget a\n*2\r\n$3\r\nGET\r\n$1\r\nz\r\n\
+        *5\r\n$3\r\nset\r\n$1\r\na\r\n$1\r\nb\r\n$2\r\nEX\r\n$3\r\n100\r\nTTL a\nQUIT\r\n";
+    let whole = Rig::new(RespOptions::default()).send(input);
+    assert!(
+        whole.ends_with("+OK\r\n$4\r\n\r\n*1\r\n_\r\n+OK\r\n:100\r\n+OK\r\n"),
+        "{whole}"
+    );
+    for cut in 0..input.len() {
+        let mut rig = Rig::new(RespOptions::default());
+        let replies = rig.send(&input[..cut]) + &rig.send(&input[cut..]);
+        assert_eq!(replies, whole, "cut at {cut}");
+    }
+}
+
+#[derive(serde::Deserialize)]
+struct Exceptions {
+    exception: Vec<Exception>,
+}
+
+#[derive(serde::Deserialize)]
+struct Exception {
+    command: String,
+    reason: String,
+}
+
+/// docs/reference/redis.md as it should be.
+fn documentation() -> String {
+    let (start, differences) = TEMPLATE.split_once("<!-- commands -->").expect("the marker");
+    let mut text = String::from(start);
+    let mut groups: Vec<&str> = specs().map(|spec| spec.group).collect();
+    groups.sort_unstable();
+    groups.dedup();
+    for group in groups {
+        let _ = write!(
+            text,
+            "\n## Commands: {group}\n\n| command | arity | does |\n|---|--:|---|\n"
+        );
+        for spec in specs().filter(|spec| spec.group == group) {
+            let subcommands: Vec<String> = spec
+                .subcommands
+                .iter()
+                .map(|(name, _)| name.to_uppercase())
+                .collect();
+            let subcommands = if subcommands.is_empty() {
+                String::new()
+            } else {
+                format!(" ({})", subcommands.join(", "))
+            };
+            let (name, arity, summary) = (spec.name.to_uppercase(), spec.arity, spec.summary);
+            let _ = writeln!(text, "| {name}{subcommands} | {arity} | {summary} |");
+        }
+    }
+    text.push_str(differences);
+    let Exceptions { exception } =
+        toml::from_str(include_str!("../../../tests/redis_exceptions.toml")).expect("a list of exceptions");
+    for Exception { command, reason } in exception {
+        let _ = writeln!(text, "| {} | {reason} |", command.to_uppercase());
+    }
+    text
+}
+
+/// The text of the page. The tables of commands replace the marker, and the differences are appended.
+const TEMPLATE: &str = include_str!("../manual.md");
+
+#[test]
+fn the_documentation_is_current() {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/redis.md");
+    let expected = documentation();
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, &expected).unwrap();
+    }
+    let found = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(
+        found == expected,
+        "docs/reference/redis.md is not current: run this test with UPDATE_GOLDENFILES=1"
+    );
+}

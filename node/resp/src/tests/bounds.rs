@@ -1,0 +1,211 @@
+//! What one command reads at a time, what a connection holds for a client that does not read, and what it does when there is no
+//! more room.
+
+use super::*;
+use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, ROUNDS_MAX};
+use crate::testing::Gateway;
+use std::io::{Read, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+const MIB: usize = 1 << 20;
+/// The longest answer that one node takes from another.
+const FORWARDED_MAX: usize = transport_quic::limits::CALL_BYTES_MAX;
+
+fn set(key: &str, value: &str) -> String {
+    let (key_bytes, value_bytes) = (key.len(), value.len());
+    format!("*3\r\n$3\r\nSET\r\n${key_bytes}\r\n{key}\r\n${value_bytes}\r\n{value}\r\n")
+}
+
+/// A rig with `{t}0`, `{t}1` and so on, each a MiB of one letter.
+fn filled(keys: usize, letter: &str) -> Rig {
+    let mut rig = Rig::new(RespOptions::default());
+    fill(&mut rig, keys, letter);
+    rig
+}
+
+fn fill(rig: &mut Rig, keys: usize, letter: &str) {
+    for key in 0..keys {
+        assert_eq!(
+            rig.send(&set(&format!("{{t}}{key}"), &letter.repeat(MIB))),
+            "+OK\r\n"
+        );
+    }
+}
+
+fn mget(keys: usize) -> String {
+    let keys: Vec<String> = (0..keys).map(|key| format!("{{t}}{key}")).collect();
+    format!("MGET {}\n", keys.join(" "))
+}
+
+#[test]
+fn a_long_reply_is_put_together_from_answers_that_any_node_can_forward() {
+    for is_old in [false, true] {
+        let keys = if is_old { 9 } else { 17 };
+        let mut rig = filled(keys, "v");
+        if is_old {
+            rig.service.grow_old();
+        }
+        let reply = rig.send(&mget(keys));
+        assert!(
+            reply.starts_with(&format!("*{keys}\r\n$1048576\r\nv")),
+            "{}",
+            &reply[..40]
+        );
+        assert_eq!(reply.len(), 5 - usize::from(is_old) + keys * (MIB + 12));
+        assert!(rig.service.longest_answer() < FORWARDED_MAX);
+        assert!(is_old || rig.service.longest_answer() < 3 * MIB, "a short step");
+    }
+}
+
+#[test]
+fn a_key_that_is_named_often_is_read_once() {
+    let mut rig = filled(1, "v");
+    let often = |times: usize| format!("MGET{}\n", " {t}0".repeat(times));
+    let reply = rig.send(&often(30));
+    assert_eq!(reply.len(), 5 + 30 * (MIB + 12));
+    assert!(rig.service.longest_answer() < 2 * MIB);
+    let reply = rig.send(&often(3000));
+    assert!(
+        reply.starts_with("-ERR the reply would be too long"),
+        "{}",
+        &reply[..40]
+    );
+    assert!(rig.service.longest_answer() < 2 * MIB);
+}
+
+#[test]
+fn keys_of_a_tag_are_of_one_moment_however_many_steps_it_takes() {
+    let mut rig = filled(3, "a");
+    rig.service.hold();
+    rig.send(&mget(3));
+    rig.release(0);
+    let write = |rig: &Rig, letter: &str| {
+        for key in 0..3 {
+            rig.service.write(&format!("{{t}}{key}"), &letter.repeat(MIB));
+        }
+    };
+    write(&rig, "b");
+    let mut reply = String::new();
+    while !rig.service.held().is_empty() {
+        reply += &rig.release(0);
+    }
+    assert!(
+        reply.contains("\r\nbbb") && !reply.contains("\r\naaa"),
+        "of two moments"
+    );
+
+    rig.send(&mget(3));
+    let mut steps = 0;
+    let mut reply = String::new();
+    while !rig.service.held().is_empty() {
+        reply += &rig.release(0);
+        write(&rig, "c");
+        steps += 1;
+    }
+    assert!(reply.starts_with("-TRYAGAIN "), "{}", &reply[..40]);
+    assert!(steps <= 10 * ROUNDS_MAX, "{steps}");
+}
+
+#[test]
+fn many_keys_are_counted_in_steps() {
+    let mut rig = Rig::new(RespOptions::default());
+    let keys: Vec<String> = (0..5000).map(|key| format!("k{key}")).collect();
+    for key in &keys {
+        rig.send(&format!("SET {key} 1\n"));
+    }
+    let exists = format!("EXISTS nosuch k7 {}\n", keys.join(" "));
+    assert_eq!(rig.send(&exists), ":5001\r\n");
+    rig.service.forget_counts();
+    assert_eq!(rig.send("DBSIZE\n"), ":5000\r\n");
+    rig.service.grow_old();
+    assert_eq!(rig.send(&exists), ":5001\r\n");
+}
+
+#[test]
+fn a_client_that_does_not_read_its_replies_holds_no_more_than_it_may() {
+    let mut rig = filled(16, "v");
+    let commands = 2 * CONNECTION_BYTES_MAX / (16 * MIB);
+    rig.session
+        .input
+        .extend_from_slice(mget(16).repeat(commands).as_bytes());
+    let held = |rig: &mut Rig| {
+        loop {
+            rig.session.advance();
+            let answers = std::mem::take(&mut *rig.answers.0.lock().unwrap());
+            if answers.is_empty() {
+                return rig.session.held();
+            }
+            for (number, outcome) in answers {
+                rig.session.on_answer(number, outcome);
+            }
+        }
+    };
+    let bytes = held(&mut rig);
+    assert!(
+        bytes > 16 * MIB && bytes <= CONNECTION_BYTES_MAX + GATHERED_BYTES_MAX,
+        "{bytes}"
+    );
+    assert!(
+        !rig.session.wants_input() && rig.session.takes_input(),
+        "commands are taken, and wait"
+    );
+    let mut replies = 0;
+    while !rig.session.out.is_empty() {
+        replies += rig.session.out.split().len();
+        held(&mut rig);
+    }
+    assert_eq!(
+        replies,
+        commands * (5 + 16 * (MIB + 12)),
+        "once it reads, it gets all"
+    );
+}
+
+fn gateway(options: RespOptions) -> (Gateway, TcpStream) {
+    let gateway = Gateway::start(Arc::new(MemoryService::new(&[])), options).expect("a free port");
+    let client = TcpStream::connect(gateway.address).expect("it listens");
+    client
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .expect("a time");
+    (gateway, client)
+}
+
+#[test]
+fn a_client_may_write_a_whole_pipeline_before_it_reads() {
+    let (_gateway, mut client) = gateway(RespOptions::default());
+    let (pairs, long) = (6000, "v".repeat(10_000));
+    let mut all = set("long", &long);
+    for _ in 0..pairs {
+        all += "GET long\r\n";
+        all += &set("other", &long[..1000]);
+    }
+    client.write_all(all.as_bytes()).expect("all of it is taken");
+    let mut replies = vec![0; 5 + pairs * (8 + 10_000 + 2 + 5)];
+    client.read_exact(&mut replies).expect("all replies come");
+    assert!(replies.ends_with(b"v\r\n+OK\r\n"));
+}
+
+#[test]
+fn a_client_that_only_writes_is_disconnected_in_the_end() {
+    let (_gateway, mut client) = gateway(RespOptions {
+        write_timeout: Duration::from_millis(300),
+        ..RespOptions::default()
+    });
+    client
+        .set_write_timeout(Some(Duration::from_secs(60)))
+        .expect("a time");
+    client
+        .write_all(set("long", &"v".repeat(MIB)).as_bytes())
+        .expect("it is taken");
+    let gets = "GET long\r\n".repeat(MIB / 10);
+    let error = (0..2 * INPUT_BYTES_MAX / MIB).find_map(|_| client.write_all(gets.as_bytes()).err());
+    let kind = error.expect("there is an end to what is taken").kind();
+    assert!(
+        matches!(
+            kind,
+            std::io::ErrorKind::ConnectionReset | std::io::ErrorKind::BrokenPipe
+        ),
+        "{kind}"
+    );
+}

@@ -1,0 +1,147 @@
+//! Commands of a pipeline that wait for each other go to their range together, and reply as if each had gone alone.
+
+use super::*;
+use crate::limits::JOINED_MAX;
+
+/// Everything is let go, one request after the other: the replies, and how many requests it took.
+fn release_all(rig: &mut Rig) -> (String, usize) {
+    let (mut replies, mut requests) = (String::new(), 0);
+    while !rig.service.held().is_empty() {
+        replies += &rig.release(0);
+        requests += 1;
+    }
+    (replies, requests)
+}
+
+fn held() -> Rig {
+    let rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    rig
+}
+
+#[test]
+fn a_pipeline_of_writes_to_one_key_takes_two_requests() {
+    let mut rig = held();
+    let input = "INCR a\n".repeat(JOINED_MAX + 1);
+    assert_eq!(rig.send(&input), "");
+    let counted: String = (1..=JOINED_MAX + 1).map(|sum| format!(":{sum}\r\n")).collect();
+    assert_eq!(release_all(&mut rig), (counted, 2));
+
+    rig.service.set_rules(EXEC_LEVEL - 1);
+    rig.send(&"INCR a\n".repeat(10));
+    assert_eq!(
+        release_all(&mut rig).1,
+        10,
+        "some node does not know joined requests"
+    );
+}
+
+#[test]
+fn reads_see_the_writes_before_them_and_none_after() {
+    let mut rig = held();
+    rig.send("SET a 1\nGET a\nAPPEND a 2\nGET a\nINCR b\nGET b\nDEL a\nGET a\nLPUSH a 1\nMGET a b\n");
+    let (replies, requests) = release_all(&mut rig);
+    let wanted = "+OK\r\n$1\r\n1\r\n:2\r\n$2\r\n12\r\n:1\r\n$1\r\n1\r\n:1\r\n$-1\r\n-ERR unknown command";
+    assert!(replies.starts_with(wanted), "{replies}");
+    assert!(replies.ends_with("*2\r\n$-1\r\n$1\r\n1\r\n"), "{replies}");
+    assert!(requests <= 4, "{requests}");
+}
+
+#[test]
+fn reads_alone_need_no_place_in_the_log() {
+    let mut rig = held();
+    rig.send("SET a 1\nGET a\nGET b\nGET a\n");
+    rig.release(0);
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Read); 3]);
+}
+
+#[test]
+fn where_there_is_no_room_reads_and_deletes_are_served() {
+    let mut rig = held();
+    rig.send("SET a 1\nSET a 2\nGET a\nDEL a\nGET a\n");
+    assert_eq!(rig.release(0), "+OK\r\n");
+    assert_eq!(rig.service.held().len(), 1);
+    rig.service.refuse(0, Outcome::Refused(Refusal::NoSpace));
+    assert_eq!(rig.turn(), "");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Write)], "alone");
+    rig.service.refuse(0, Outcome::Refused(Refusal::NoSpace));
+    let (refused, (replies, _)) = (rig.turn(), release_all(&mut rig));
+    assert!(refused.starts_with("-OOM "), "{refused}");
+    assert_eq!(replies, "$1\r\n1\r\n:1\r\n$-1\r\n");
+}
+
+#[test]
+fn where_the_outcome_is_not_known_reads_are_repeated() {
+    let mut rig = held();
+    rig.send("SET a 1\nINCR a\nGET a\n");
+    rig.release(0);
+    rig.service.refuse(0, Outcome::Unknown);
+    assert!(rig.turn().starts_with("-UNKNOWN "));
+    assert_eq!(release_all(&mut rig), ("$1\r\n1\r\n".to_owned(), 1));
+}
+
+#[test]
+fn keys_that_a_split_took_apart_find_their_ways() {
+    let mut rig = held();
+    rig.send("SET a 1\nSET a 2\nSET c 3\nGET c\nINCR a\n");
+    rig.release(0);
+    rig.service.split(b"b");
+    let (replies, _) = release_all(&mut rig);
+    assert_eq!(replies, "+OK\r\n+OK\r\n$1\r\n3\r\n:3\r\n");
+}
+
+#[test]
+fn long_answers_are_not_joined() {
+    let mut rig = held();
+    let value = "v".repeat(crate::limits::JOINED_ANSWER_BYTES_MAX / 5);
+    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${}\r\n{value}\r\n", value.len());
+    rig.send(&format!("{set}{}", "GET a\nINCR b\n".repeat(8)));
+    let (replies, _) = release_all(&mut rig);
+    assert_eq!(replies.matches(&value).count(), 8);
+    assert!(replies.ends_with(":8\r\n"));
+}
+
+/// What is drawn is the same for the same seed.
+struct Draws(u64);
+
+impl Draws {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) % end
+    }
+}
+
+#[test]
+fn whatever_is_joined_replies_as_if_it_had_gone_alone() {
+    for seed in 0..300 {
+        let mut draws = Draws(seed);
+        let key = |draws: &mut Draws| ["a", "b", "{t}c", "{t}d", "z"][draws.below(5) as usize];
+        let mut input = String::new();
+        for _ in 0..draws.below(60) + 2 {
+            let (one, other) = (key(&mut draws), key(&mut draws));
+            input += &match draws.below(9) {
+                0 => format!("SET {one} {}\n", draws.below(100)),
+                1 => format!("GET {one}\n"),
+                2 => format!("INCR {one}\n"),
+                3 => format!("APPEND {one} x\n"),
+                4 => format!("DEL {one} {other}\n"),
+                5 => format!("MGET {one} {other}\n"),
+                6 => "MSET {t}c 1 {t}d 2\n".to_owned(),
+                7 => format!("SET {one} 5 PX 0\n"),
+                _ => "PING\n".to_owned(),
+            };
+        }
+        let mut alone = Rig::new(RespOptions::default());
+        let wanted: String = input
+            .lines()
+            .map(|line| alone.send(&format!("{line}\n")))
+            .collect();
+        let mut rig = held();
+        let mut replies = rig.send(&input);
+        while !rig.service.held().is_empty() {
+            let at = draws.below(rig.service.held().len() as u64) as usize;
+            replies += &rig.release(at);
+        }
+        assert_eq!(replies, wanted, "seed {seed}:\n{input}");
+    }
+}

@@ -1,0 +1,300 @@
+//! The hottest keys, tags and clients at this node's gateways, from commands drawn at random. The busier the node, the fewer of its
+//! commands are drawn, and each stands for more: one that is not costs a random number.
+
+use crate::Caller;
+use crate::slow::shortened;
+use flotilla_kv::tag::tag;
+use serde::{Deserialize, Serialize};
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Rates are of so many seconds.
+const SECONDS: usize = 10;
+/// With so many samples in a second, half as many commands are drawn from then on.
+const MANY: usize = 256;
+/// What was drawn less often may have been by chance.
+const SIGNIFICANT: u32 = 4;
+/// So many of each kind are told.
+const TOLD: usize = 100;
+
+/// Samples of one node's commands.
+#[derive(Default)]
+pub struct Top {
+    /// One command in 2 to the power of this is drawn.
+    rarity: AtomicU32,
+    /// The last one is still filled.
+    seconds: Mutex<VecDeque<(Instant, Vec<Sample>)>>,
+}
+
+#[derive(Clone)]
+struct Sample {
+    key: Name,
+    tag: Option<Name>,
+    client: Arc<dyn Caller>,
+    is_write: bool,
+    /// It stands for so many commands.
+    weight: u32,
+}
+
+/// A key as it is shown, and a hash that tells long ones apart.
+type Name = (String, u64);
+
+/// What is used most, first. Sent as JSON, so fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hottest {
+    /// Commands with a key, per second.
+    pub all: f64,
+    pub keys: Vec<Hot>,
+    pub tags: Vec<Hot>,
+    pub clients: Vec<Hot>,
+}
+
+/// A key, a tag or a client, and its commands per second.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hot {
+    pub name: String,
+    /// Of the whole key.
+    pub(crate) hash: u64,
+    pub reads: f64,
+    pub writes: f64,
+}
+
+impl Hottest {
+    /// Adds up the reports of several nodes, and keeps the `limit` hottest entries of each kind.
+    pub fn sum(each: &[&Hottest], limit: usize) -> Hottest {
+        let of = |kind: fn(&Hottest) -> &Vec<Hot>| {
+            let mut sums: BTreeMap<(&str, u64), Hot> = BTreeMap::new();
+            for hot in each.iter().flat_map(|hottest| kind(hottest)) {
+                let add = |sum: &mut Hot| {
+                    (sum.reads, sum.writes) = (sum.reads + hot.reads, sum.writes + hot.writes)
+                };
+                sums.entry((&hot.name, hot.hash))
+                    .and_modify(add)
+                    .or_insert_with(|| hot.clone());
+            }
+            let mut sums: Vec<Hot> = sums.into_values().collect();
+            sums.sort_by(|one, other| other.requests().total_cmp(&one.requests()));
+            sums.truncate(limit);
+            sums
+        };
+        Hottest {
+            all: each.iter().map(|hottest| hottest.all).sum(),
+            keys: of(|hottest| &hottest.keys),
+            tags: of(|hottest| &hottest.tags),
+            clients: of(|hottest| &hottest.clients),
+        }
+    }
+}
+
+impl Hot {
+    pub fn requests(&self) -> f64 {
+        self.reads + self.writes
+    }
+}
+
+impl std::fmt::Debug for Top {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Top")
+    }
+}
+
+impl Top {
+    /// Whether a command is drawn: then a number to choose one of its keys with.
+    pub fn draw(&self) -> Option<usize> {
+        let number = random();
+        (number.leading_zeros() >= self.rarity.load(Ordering::Relaxed)).then_some((number >> 8) as usize)
+    }
+
+    /// Takes a command that was drawn.
+    pub fn note(&self, key: &[u8], is_write: bool, client: Arc<dyn Caller>) {
+        let name = |key: &[u8]| (shortened(key), xxh3_64(key));
+        let mut seconds = self.seconds();
+        let Some((_, samples)) = seconds.back_mut() else {
+            return;
+        };
+        let rarity = self.rarity.load(Ordering::Relaxed);
+        samples.push(Sample {
+            key: name(key),
+            tag: tag(key).map(name),
+            client,
+            is_write,
+            weight: 1 << rarity,
+        });
+        if samples.len().is_multiple_of(MANY) {
+            self.rarity.store((rarity + 1).min(30), Ordering::Relaxed);
+        }
+    }
+
+    /// Another second begins.
+    pub fn tick(&self, now: Instant) {
+        let mut seconds = self.seconds();
+        let drawn = seconds.back().map_or(0, |(_, samples)| samples.len());
+        let too_few = (MANY / 2 / (drawn + 1)).checked_ilog2().unwrap_or(0);
+        let rarity = self.rarity.load(Ordering::Relaxed);
+        self.rarity
+            .store(rarity.saturating_sub(too_few), Ordering::Relaxed);
+        if seconds.len() == SECONDS {
+            seconds.pop_front();
+        }
+        seconds.push_back((now, Vec::new()));
+    }
+
+    pub fn hottest(&self, now: Instant) -> Hottest {
+        let seconds = self.seconds().clone();
+        let Some((since, _)) = seconds.front() else {
+            return Hottest::default();
+        };
+        let passed = (now - *since).as_secs_f64().max(1.0);
+        let samples = || seconds.iter().flat_map(|(_, samples)| samples);
+        let by = |name: fn(&Sample) -> Option<Name>| {
+            ranked(
+                samples().filter_map(|sample| Some((name(sample)?, sample))),
+                passed,
+            )
+        };
+        Hottest {
+            all: samples()
+                .map(|sample| f64::from(sample.weight))
+                .fold(0.0, |sum, weight| sum + weight)
+                / passed,
+            keys: by(|sample| Some(sample.key.clone())),
+            tags: by(|sample| sample.tag.clone()),
+            clients: by(|sample| Some((program(&*sample.client), 0))),
+        }
+    }
+
+    fn seconds(&self) -> MutexGuard<'_, VecDeque<(Instant, Vec<Sample>)>> {
+        self.seconds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A program has many connections: its host, and the name that it gives them.
+fn program(client: &dyn Caller) -> String {
+    let program = format!(
+        "{} {}",
+        client.address().ip(),
+        shortened(client.name().as_bytes())
+    );
+    program.trim_end().to_owned()
+}
+
+fn ranked<'a>(samples: impl Iterator<Item = (Name, &'a Sample)>, seconds: f64) -> Vec<Hot> {
+    let mut counts: BTreeMap<Name, (u32, [f64; 2])> = BTreeMap::new();
+    for (name, sample) in samples {
+        let (count, weights) = counts.entry(name).or_default();
+        *count += 1;
+        weights[usize::from(sample.is_write)] += f64::from(sample.weight);
+    }
+    // Where every command was drawn, nothing is by chance.
+    counts
+        .retain(|_, (count, [reads, writes])| *count >= SIGNIFICANT || *reads + *writes == f64::from(*count));
+    let hot = |((name, hash), (_, [reads, writes])): (Name, (u32, [f64; 2]))| Hot {
+        name,
+        hash,
+        reads: reads / seconds,
+        writes: writes / seconds,
+    };
+    let mut hot: Vec<Hot> = counts.into_iter().map(hot).collect();
+    hot.sort_by(|one, other| other.requests().total_cmp(&one.requests()));
+    hot.truncate(TOLD);
+    hot
+}
+
+/// Marsaglia's xorshift: every n-th command would be the same one of a client that goes round in circles.
+fn random() -> u64 {
+    thread_local!(static STATE: Cell<u64> = const { Cell::new(0x9e37_79b9_7f4a_7c15) });
+    let mut state = STATE.get();
+    state ^= state << 13;
+    state ^= state >> 7;
+    state ^= state << 17;
+    STATE.set(state);
+    state
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    impl Caller for &'static str {
+        fn address(&self) -> SocketAddr {
+            ([10, 0, 0, 1], 999).into()
+        }
+
+        fn name(&self) -> String {
+            (*self).to_owned()
+        }
+    }
+
+    fn offer(top: &Top, key: &str, is_write: bool, client: &'static str) {
+        if top.draw().is_some() {
+            top.note(key.as_bytes(), is_write, Arc::new(client));
+        }
+    }
+
+    #[test]
+    fn what_is_hot_is_found_with_its_rate_among_many_keys_that_are_not() {
+        let (top, start) = (Top::default(), Instant::now());
+        let second = |second| start + Duration::from_secs(second);
+        for now in 0..12 {
+            top.tick(second(now));
+            for number in 0..40_000 {
+                match number % 4 {
+                    0 => offer(&top, "{cart}7", true, "shop"),
+                    _ => offer(&top, &format!("{now}:{number}"), false, ""),
+                }
+            }
+        }
+        let hottest = top.hottest(second(12));
+        let is_near = |rate: f64, truth: f64| (rate / truth - 1.0).abs() < 0.2;
+        let names = |all: &[Hot]| all.iter().map(|hot| hot.name.clone()).collect::<Vec<_>>();
+        assert_eq!(
+            [names(&hottest.keys), names(&hottest.tags)],
+            [["{cart}7"], ["{cart}"]]
+        );
+        assert_eq!(names(&hottest.clients), ["10.0.0.1", "10.0.0.1 shop"]);
+        assert!(
+            is_near(hottest.all, 40_000.0) && is_near(hottest.keys[0].writes, 10_000.0),
+            "{hottest:?}"
+        );
+        assert!(top.seconds().iter().all(|(_, samples)| samples.len() <= 2 * MANY));
+        (12..24).for_each(|now| top.tick(second(now)));
+        offer(&top, "one", false, "");
+        assert_eq!(
+            names(&top.hottest(second(24)).keys),
+            ["one"],
+            "a quiet node sees every command"
+        );
+    }
+
+    #[test]
+    fn what_is_warm_at_two_nodes_is_hotter_than_what_is_hot_at_one() {
+        let hottest = |keys: &[(&str, u64, f64)]| {
+            let hot = |&(name, hash, reads): &(&str, u64, f64)| Hot {
+                name: name.to_owned(),
+                hash,
+                reads,
+                writes: 0.0,
+            };
+            Hottest {
+                keys: keys.iter().map(hot).collect(),
+                ..Hottest::default()
+            }
+        };
+        let each = [
+            hottest(&[("long...", 1, 5.0), ("warm", 2, 3.0)]),
+            hottest(&[("long...", 3, 4.0), ("warm", 2, 3.0)]),
+        ];
+        assert_eq!(
+            Hottest::sum(&each.each_ref(), 2),
+            hottest(&[("warm", 2, 6.0), ("long...", 1, 5.0)])
+        );
+    }
+}
