@@ -5,8 +5,9 @@ use crate::kv::answer::Page;
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::record::Record;
 use crate::kv::{
-    Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure, Lifetime,
-    Look, Mark, Operation, Query, Scan, Slice, Span, Step, Watched, evaluate,
+    Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure,
+    KeyCommand, Lifetime, Look, Mark, Operation, Query, Scan, Slice, Span, Step, StringCommand, Watched,
+    evaluate,
 };
 use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
@@ -142,7 +143,7 @@ fn rows() -> BTreeMap<Bytes, Bytes> {
 }
 
 fn set<'a>(key: &'a [u8], value: &'a [u8], milliseconds: i64) -> Command<'a> {
-    Command::Set {
+    Command::String(StringCommand::Set {
         key: Slice(key),
         value: Slice(value),
         condition: Condition::Always,
@@ -151,62 +152,64 @@ fn set<'a>(key: &'a [u8], value: &'a [u8], milliseconds: i64) -> Command<'a> {
             _ => Lifetime::After(milliseconds),
         },
         get: milliseconds > 0,
-    }
+    })
 }
 
 /// Commands: one of each kind.
 pub fn command_seeds() -> Vec<Vec<u8>> {
     let (key, value, bytes_max) = (Slice(b"key"), Slice(b"val\x00ue"), 1 << 20);
-    let compare = |expect, value| Command::CompareAndSet {
-        key,
-        expect,
-        value,
-        lifetime: Lifetime::Keep,
+    let compare = |expect, value| {
+        Command::String(StringCommand::CompareAndSet {
+            key,
+            expect,
+            value,
+            lifetime: Lifetime::Keep,
+        })
     };
     let commands = vec![
-        Command::Put { key, value },
+        Command::String(StringCommand::Put { key, value }),
         set(b"key", b"value", 0),
         set(b"soon", b"value", 500),
-        Command::Delete {
+        Command::Key(KeyCommand::Delete {
             keys: vec![key, Slice(b"n")],
-        },
-        Command::Take { key },
-        Command::Touch {
+        }),
+        Command::String(StringCommand::Take { key }),
+        Command::String(StringCommand::Touch {
             key,
             lifetime: Lifetime::Until(5_000),
-        },
-        Command::PutMany {
+        }),
+        Command::String(StringCommand::PutMany {
             pairs: vec![(key, value), (Slice(b"{key}2"), value)],
             absent: true,
-        },
-        Command::Add {
+        }),
+        Command::String(StringCommand::Add {
             key: Slice(b"n"),
             delta: -3,
-        },
-        Command::AddFloat {
+        }),
+        Command::String(StringCommand::AddFloat {
             key: Slice(b"n"),
             delta: Slice(b"1.5e3"),
-        },
-        Command::Append {
+        }),
+        Command::String(StringCommand::Append {
             key,
             value,
             bytes_max,
-        },
-        Command::SetRange {
+        }),
+        Command::String(StringCommand::SetRange {
             key,
             offset: 10,
             value,
             bytes_max,
-        },
+        }),
         expire(),
         compare(Expect::Absent, Some(value)),
         compare(Expect::Present, None),
         compare(Expect::Version(2), Some(value)),
         compare(Expect::Value(value), None),
-        Command::Batch {
+        Command::String(StringCommand::Batch {
             operations: vec![Operation::Put(key, value), Operation::Delete(key)],
-        },
-        Command::Flush,
+        }),
+        Command::Key(KeyCommand::Flush),
         rename(),
         transaction(Some(2)),
         transaction(None),
@@ -225,54 +228,54 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
 }
 
 fn expire() -> Command<'static> {
-    Command::Expire {
+    Command::Key(KeyCommand::Expire {
         key: Slice(b"key"),
         lifetime: Lifetime::After(100),
         condition: ExpireCondition {
             later: true,
             ..ExpireCondition::default()
         },
-    }
+    })
 }
 
 fn rename() -> Command<'static> {
-    Command::Rename {
+    Command::Key(KeyCommand::Rename {
         key: Slice(b"key"),
         to: Slice(b"soon"),
         absent: false,
-    }
+    })
 }
 
 fn copy() -> Command<'static> {
-    Command::Copy {
+    Command::Key(KeyCommand::Copy {
         key: Slice(b"key"),
         to: Slice(b"soon"),
         replace: true,
-    }
+    })
 }
 
 fn set_bit() -> Command<'static> {
-    Command::SetBit {
+    Command::String(StringCommand::SetBit {
         key: Slice(b"key"),
         offset: 77,
         bit: true,
         bytes_max: 100,
-    }
+    })
 }
 
 fn combine() -> Command<'static> {
-    Command::Combine {
+    Command::String(StringCommand::Combine {
         operation: BitOperation::Xor,
         to: Slice(b"soon"),
         keys: vec![Slice(b"key"), Slice(b"n")],
-    }
+    })
 }
 
 fn flush_span() -> Command<'static> {
-    Command::FlushSpan {
+    Command::Key(KeyCommand::FlushSpan {
         start: Slice(b"k"),
         end: Some(Slice(b"l")),
-    }
+    })
 }
 
 fn once() -> Command<'static> {
@@ -286,7 +289,7 @@ fn once() -> Command<'static> {
     }
 }
 
-/// An encoded `Command::Add`.
+/// An encoded `StringCommand::Add`.
 const ADD: &[u8] = &[1, 6, 1, b'n', 6];
 
 /// Steps of both kinds behind a watched key.

@@ -1,10 +1,11 @@
 //! No request keeps its range's other requests waiting: how many rows, and bytes of them, it looks at.
 
 use super::*;
+use crate::keyspace::state::{Counters, Visit, VisitHeads, user_row};
 use crate::limits::{
     GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_BYTES_MAX, LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX,
 };
-use crate::state::{Counters, Visit, VisitHeads, user_row};
+use crate::{KeyCommand, StringCommand};
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
 use std::cell::Cell;
@@ -164,10 +165,10 @@ fn whoever_removes_keys_reads_no_values() {
     let operations = keys.iter().map(|key| Operation::Delete(*key)).collect();
     let (start, end) = (Slice(b""), None);
     for command in [
-        Command::Delete { keys },
-        Command::Batch { operations },
-        Command::Flush,
-        Command::FlushSpan { start, end },
+        Command::Key(KeyCommand::Delete { keys }),
+        Command::String(StringCommand::Batch { operations }),
+        Command::Key(KeyCommand::Flush),
+        Command::Key(KeyCommand::FlushSpan { start, end }),
     ] {
         let mut rows = Metered::new();
         let mut applier = Applier::begin(&mut rows);

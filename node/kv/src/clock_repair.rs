@@ -10,12 +10,12 @@
 //! applied the repair, and so may a later leader. Such a stamp would undo the repair. Therefore a stamp carries, in its top
 //! 16 bits, the number of repairs that its leader had applied, and a stamp with another number has no effect.
 
-use crate::apply::Applier;
+use crate::keyspace::applier::Applier;
+use crate::keyspace::span::Span;
+use crate::keyspace::split::rows_of;
+use crate::keyspace::state::{State, deadline_row, user_key, user_row};
 use crate::limits::DEADLINE_MAX;
 use crate::record::Record;
-use crate::span::Span;
-use crate::split::rows_of;
-use crate::state::{State, deadline_row, user_key, user_row};
 use crate::{Answer, Failure};
 use bytes::Bytes;
 use multiraft::Stamp;
@@ -223,6 +223,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::StringCommand;
     use crate::{Command, Condition, Lifetime, Slice, clock};
     use std::collections::BTreeMap;
 
@@ -238,13 +239,13 @@ mod tests {
         let mut applier = Applier::begin(&mut rows);
         for number in 0..KEYS {
             let name = format!("{number:05}");
-            let set = Command::Set {
+            let set = Command::String(StringCommand::Set {
                 key: Slice(name.as_bytes()),
                 value: Slice(b"value"),
                 condition: Condition::Always,
                 lifetime: Lifetime::After(number.cast_signed() + 1),
                 get: false,
-            };
+            });
             applier.command(Stamp(time), &set.encode());
         }
         applier.finish();

@@ -1,126 +1,89 @@
-//! By how much a command may let the state grow, from its bytes alone: what decides who is refused when space is short.
-//! Looks at the kind of the command and decodes only those of which the kind does not tell.
+//! Estimates from an encoded command how much it makes the state grow. The estimate decides which commands are
+//! rejected while disk space or memory is short.
 
-use crate::command::{Command, CommandKind, Operation, Slice};
-use crate::transaction::Step;
+use crate::command::{Command, Decoded};
+use crate::encoding::{FORMAT, Slice};
+use crate::info::{Growth, Keys};
+use crate::operands::Step;
 
-/// A deadline does not count as growth, because setting one is a way to free space. It counts in [`rewrites`] instead, and
-/// such commands are refused before they can take the space that deletes need.
-const NONE: u64 = 0;
+/// The first bytes of a `Put`. It is by far the most frequent command, so its cost is found without decoding it.
+const PUT_PREFIX: [u8; 2] = [FORMAT, 0];
 
-/// Bytes by which applying `payload` may let the state grow, at most, besides what every row takes; 0 for what only
-/// removes or sets deadlines. Overwriting counts as growth: what it replaces is not known here.
+/// Returns an upper bound for the bytes by which applying `payload` makes the state grow, without the overhead
+/// of each row. Returns 0 for a command that only deletes keys or sets deadlines.
 pub fn growth(payload: &[u8]) -> u64 {
-    let whole = payload.len() as u64;
-    match CommandKind::of(payload) {
-        Some(
-            CommandKind::Put
-            | CommandKind::Set
-            | CommandKind::PutMany
-            | CommandKind::Add
-            | CommandKind::AddFloat
-            | CommandKind::Append,
-        ) => whole,
-        None
-        | Some(
-            CommandKind::Delete
-            | CommandKind::Take
-            | CommandKind::Touch
-            | CommandKind::Expire
-            | CommandKind::Flush
-            | CommandKind::Rename
-            | CommandKind::FlushSpan,
-        ) => NONE,
-        Some(
-            CommandKind::SetRange
-            | CommandKind::CompareAndSet
-            | CommandKind::Batch
-            | CommandKind::Transaction
-            | CommandKind::Once
-            | CommandKind::Exec
-            | CommandKind::Copy
-            | CommandKind::SetBit
-            | CommandKind::Combine,
-        ) => Command::decode(payload).map_or(NONE, |command| growth_of(&command, whole)),
-    }
+    Cost::of(payload, || Command::decode(payload).ok()).growth
 }
 
-/// The same for a command whose kind does not tell; it has `whole` bytes.
-fn growth_of(command: &Command<'_>, whole: u64) -> u64 {
-    match command {
-        Command::CompareAndSet { value: None, .. } => NONE,
-        Command::SetRange {
-            offset, bytes_max, ..
-        } => whole + offset.min(bytes_max),
-        Command::SetBit {
-            offset, bytes_max, ..
-        } => whole + (offset / 8).min(*bytes_max),
-        Command::Batch { operations } if !operations.iter().any(puts) => NONE,
-        Command::Transaction { steps, .. } | Command::Exec { steps, .. } => {
-            steps.iter().map(growth_of_step).sum()
-        }
-        // Its answer is small, and soon forgotten.
-        Command::Once { command, .. } => match CommandKind::of(command.0) {
-            Some(CommandKind::Once) => NONE, // refused when it is applied
-            _ => growth(command.0),
-        },
-        _ => whole,
-    }
-}
-
-/// How many rows applying `payload` may write anew though it does not hold their values: with values that are long, they take more
-/// memory than the command.
+/// Returns the number of stored values that applying `payload` may write again. Long values then take more
+/// memory than the command does, so such commands are rejected before they take the space that deletes need.
 pub fn rewrites(payload: &[u8]) -> u64 {
-    match CommandKind::of(payload) {
-        Some(
-            CommandKind::Touch
-            | CommandKind::Append
-            | CommandKind::SetRange
-            | CommandKind::Expire
-            | CommandKind::Rename
-            | CommandKind::Copy
-            | CommandKind::SetBit
-            | CommandKind::Combine,
-        ) => 1,
-        Some(CommandKind::Transaction | CommandKind::Exec) => match Command::decode(payload) {
-            Ok(Command::Transaction { steps, .. } | Command::Exec { steps, .. }) => {
-                steps.iter().filter_map(command_of).map(rewrites).sum()
-            }
-            _ => 0,
-        },
-        Some(CommandKind::Once) => match Command::decode(payload) {
-            Ok(Command::Once { command, .. }) if CommandKind::of(command.0) != Some(CommandKind::Once) => {
-                rewrites(command.0)
-            }
-            _ => 0,
-        },
-        _ => 0,
+    Cost::of(payload, || Command::decode(payload).ok()).rewrites
+}
+
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    growth: u64,
+    rewrites: u64,
+}
+
+impl Cost {
+    /// Returns the cost of `payload`. A command that `decode` rejects costs nothing, because it changes nothing.
+    fn of<'a>(payload: &[u8], decode: impl FnOnce() -> Option<Command<'a>>) -> Cost {
+        let size = payload.len() as u64;
+        if payload.starts_with(&PUT_PREFIX) {
+            return Cost {
+                growth: size,
+                rewrites: 0,
+            };
+        }
+        let Some(command) = decode() else {
+            return Cost::default();
+        };
+        let info = command.info();
+        let (growth, rewrites) = match info.growth {
+            Growth::None => (0, 0),
+            Growth::Payload => (size, 0),
+            Growth::Rewrite => (0, 1),
+            Growth::Extend(padding) => (size.saturating_add(padding), 1),
+            Growth::Nested => return Cost::of_nested(info.keys),
+        };
+        Cost { growth, rewrites }
     }
-}
 
-fn growth_of_step(step: &Step<'_>) -> u64 {
-    command_of(step).map_or(NONE, growth)
-}
-
-/// What a step writes. A command of several within one is refused when it is applied.
-fn command_of<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
-    let Step::Write(Slice(command)) = *step else {
-        return None;
-    };
-    match CommandKind::of(command) {
-        Some(CommandKind::Transaction | CommandKind::Once | CommandKind::Exec) => None,
-        _ => Some(command),
+    fn of_nested(keys: Keys<'_, '_>) -> Cost {
+        match keys {
+            // The stored answer is small and expires soon, so it is not counted.
+            Keys::Once(_, command) => Cost::of(command.0, || Command::decode_once(command).ok()),
+            Keys::Steps(_, steps) => steps.iter().map(Cost::of_step).fold(Cost::default(), Cost::plus),
+            _ => unreachable!("only `Once` and transactions contain commands"),
+        }
     }
-}
 
-fn puts(operation: &Operation<'_>) -> bool {
-    matches!(operation, Operation::Put(..))
+    fn of_step(step: &Step<'_>) -> Cost {
+        let Step::Write(Slice(payload)) = step else {
+            return Cost::default();
+        };
+        Cost::of(payload, || match step.decode() {
+            Ok(Decoded::Write(command)) => Some(command),
+            _ => None,
+        })
+    }
+
+    fn plus(self, other: Cost) -> Cost {
+        Cost {
+            growth: self.growth.saturating_add(other.growth),
+            rewrites: self.rewrites + other.rewrites,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::FORMAT;
+    use crate::KeyCommand;
+    use crate::Operation;
+    use crate::StringCommand;
     use crate::{Condition, Expect, ExpireCondition, Lifetime};
 
     const KEY: Slice<'_> = Slice(b"key");
@@ -137,29 +100,29 @@ mod tests {
         let operations = vec![Operation::Delete(KEY)];
         let expect = Expect::Present;
         for command in [
-            Command::Delete { keys: vec![KEY] },
-            Command::Take { key: KEY },
-            Command::Touch { key: KEY, lifetime },
-            Command::Expire {
+            Command::Key(KeyCommand::Delete { keys: vec![KEY] }),
+            Command::String(StringCommand::Take { key: KEY }),
+            Command::String(StringCommand::Touch { key: KEY, lifetime }),
+            Command::Key(KeyCommand::Expire {
                 key: KEY,
                 lifetime,
                 condition,
-            },
-            Command::CompareAndSet {
+            }),
+            Command::String(StringCommand::CompareAndSet {
                 key: KEY,
                 expect,
                 value: None,
                 lifetime,
-            },
-            Command::Batch { operations },
-            Command::Batch {
+            }),
+            Command::String(StringCommand::Batch { operations }),
+            Command::String(StringCommand::Batch {
                 operations: Vec::new(),
-            },
-            Command::Flush,
-            Command::FlushSpan {
+            }),
+            Command::Key(KeyCommand::Flush),
+            Command::Key(KeyCommand::FlushSpan {
                 start: KEY,
                 end: None,
-            },
+            }),
         ] {
             assert!(!grows(&command), "{command:?}");
         }
@@ -172,62 +135,66 @@ mod tests {
         let operations = vec![Operation::Delete(KEY), Operation::Put(KEY, VALUE)];
         let expect = Expect::Absent;
         for command in [
-            Command::Put { key, value },
-            Command::Set {
+            Command::String(StringCommand::Put { key, value }),
+            Command::String(StringCommand::Set {
                 key,
                 value,
                 condition,
                 lifetime,
                 get,
-            },
-            Command::PutMany {
+            }),
+            Command::String(StringCommand::PutMany {
                 pairs: vec![(key, value)],
                 absent: false,
-            },
-            Command::Add { key, delta: 1 },
-            Command::AddFloat {
+            }),
+            Command::String(StringCommand::Add { key, delta: 1 }),
+            Command::String(StringCommand::AddFloat {
                 key,
                 delta: Slice(b"1"),
-            },
-            Command::Append {
+            }),
+            Command::String(StringCommand::Append {
                 key,
                 value,
                 bytes_max,
-            },
-            Command::SetRange {
+            }),
+            Command::String(StringCommand::SetRange {
                 key,
                 offset: 1,
                 value,
                 bytes_max,
-            },
-            Command::CompareAndSet {
+            }),
+            Command::String(StringCommand::CompareAndSet {
                 key,
                 expect,
                 value: Some(value),
                 lifetime,
-            },
-            Command::Batch { operations },
+            }),
+            Command::String(StringCommand::Batch { operations }),
         ] {
             assert!(grows(&command), "{command:?}");
         }
-        let far = Command::SetRange {
+        let far = Command::String(StringCommand::SetRange {
             key,
             offset: 1 << 20,
             value,
             bytes_max: 1 << 23,
-        };
+        });
         assert!(growth(&far.encode()) > 1 << 20, "the zeros in front count");
     }
 
     #[test]
+    fn the_shortcut_for_a_put_agrees_with_its_description() {
+        let put = Command::String(StringCommand::Put {
+            key: KEY,
+            value: VALUE,
+        });
+        assert!(put.encode().starts_with(&PUT_PREFIX));
+        assert_eq!(put.info().growth, Growth::Payload);
+    }
+
+    #[test]
     fn garbage_does_not_grow() {
-        for bytes in [
-            &[][..],
-            &[FORMAT],
-            &[FORMAT, 200],
-            &[FORMAT, CommandKind::SetRange as u8, 1],
-            &[7, 0],
-        ] {
+        for bytes in [&[][..], &[FORMAT], &[FORMAT, 200], &[FORMAT, 9, 1], &[7, 0]] {
             assert_eq!(growth(bytes), 0, "{bytes:?}");
         }
     }

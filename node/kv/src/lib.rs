@@ -6,48 +6,45 @@
 //! group, the others to its key span.
 
 pub mod answer;
-pub mod apply;
+mod apply;
 pub mod clock_repair;
-pub mod command;
-mod draft;
-pub mod expiring;
+mod command;
+mod encoding;
 pub mod feature_level;
-pub mod float;
-pub mod glob;
 pub mod growth;
+pub mod info;
+mod keyspace;
 pub mod limits;
-pub mod look;
-pub mod number;
-pub mod once;
+mod operands;
 pub mod pending;
 pub mod prefetch;
 pub mod query;
 pub mod record;
-pub mod span;
-pub mod split;
-#[cfg(test)]
-mod split_tests;
-pub mod state;
-pub mod tag;
 pub mod touched;
-pub mod transaction;
+mod txn;
+mod types;
 
 pub use answer::{Answer, Failure};
-pub use apply::Applier;
-pub use command::{BitOperation, Command, Condition, Expect, ExpireCondition, Lifetime, Operation, Slice};
-pub use expiring::Expiring;
+pub use command::Command;
+pub use encoding::{Slice, Undecodable, key_in};
 pub use growth::growth;
-pub use look::Look;
-pub use once::Mark;
+pub use keyspace::applier::Applier;
+pub use keyspace::span::Span;
+pub use keyspace::split::Inherited;
+pub use keyspace::state::{Outlook, State, clock, next_expiry, outlook};
+pub use keyspace::tag::tag;
+pub use keyspace::{glob, span, split, state, tag};
+pub use operands::{Lifetime, Mark, Operation, Step, Watched};
+pub use query::expiring::Expiring;
+pub use query::look::Look;
 pub use query::{Query, Scan, evaluate, evaluate_within};
-pub use span::Span;
-pub use split::Inherited;
-pub use state::{Outlook, State, clock, next_expiry, outlook};
-pub use tag::tag;
 pub use touched::{Touch, Touched};
-pub use transaction::{Step, Watched};
+pub use types::keys::{ExpireCondition, KeyCommand};
+pub use types::string::{BitOperation, Condition, Expect, StringCommand, float, number};
 
 #[cfg(test)]
 mod bounds_tests;
+#[cfg(test)]
+mod split_tests;
 #[cfg(test)]
 mod tests;

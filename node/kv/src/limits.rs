@@ -5,7 +5,7 @@
 pub const VALUE_BYTES_MAX: u64 = 16 << 20;
 /// Expired keys removed while one entry is applied.
 pub const PURGE_KEYS_MAX: usize = 64;
-/// Keys that one empty `Command::Batch` counts after a split.
+/// Keys that one empty `StringCommand::Batch` counts after a split.
 pub const COUNTED_KEYS_MAX: usize = 1024;
 /// Of the commands that take effect once, one in so many looks for answers that expired.
 pub const SWEEP_EVERY: u64 = 32;
@@ -13,7 +13,7 @@ pub const SWEEP_EVERY: u64 = 32;
 pub const SWEPT_MAX: usize = 128;
 /// No answer is kept for longer, in milliseconds.
 pub const ANSWER_KEPT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Keys removed by one `Command::Flush`; the answer says how many are left.
+/// Keys removed by one `KeyCommand::Flush`; the answer says how many are left.
 pub const FLUSH_KEYS_MAX: usize = 4096;
 /// Keys that one `Query::Scan` looks at, whether they match or not.
 pub const SCAN_EXAMINED_MAX: u32 = 4096;

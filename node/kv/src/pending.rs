@@ -7,13 +7,14 @@
 //!    such as a split, a step of a merge, a flush or a change of the membership, is a barrier that no read overtakes.
 //! 3. No key of the read has a deadline ([`has_deadline`]), because every entry advances the group's clock.
 
-use crate::command::{Command, Operation, Slice};
+use crate::command::{Command, Decoded};
+use crate::encoding::Slice;
+use crate::info::{Access, Keys};
+use crate::keyspace::state::{State, user_row};
 use crate::limits::LOOKED_KEYS_MAX;
-use crate::look::Look;
 use crate::query::Query;
+use crate::query::look::Look;
 use crate::record::Record;
-use crate::state::{State, user_row};
-use crate::transaction::Decoded;
 use multiraft::{Entry, Index, Payload, Unapplied};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
@@ -99,37 +100,17 @@ fn hash(key: Slice<'_>) -> u64 {
 /// Calls `accept` for each key that `command` may change. Returns `false` if `accept` does, or if the command may change
 /// keys that it does not name.
 fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool) -> bool {
-    match command {
-        Command::Put { key, .. }
-        | Command::Set { key, .. }
-        | Command::Take { key }
-        | Command::Touch { key, .. }
-        | Command::Add { key, .. }
-        | Command::AddFloat { key, .. }
-        | Command::Append { key, .. }
-        | Command::SetRange { key, .. }
-        | Command::Expire { key, .. }
-        | Command::CompareAndSet { key, .. }
-        | Command::SetBit { key, .. }
-        | Command::Copy { to: key, .. }
-        | Command::Combine { to: key, .. } => accept(*key),
-        Command::Rename { key, to, .. } => accept(*key) && accept(*to),
-        Command::Delete { keys } => keys.iter().all(|key| accept(*key)),
-        Command::PutMany { pairs, .. } => pairs.iter().all(|(key, _)| accept(*key)),
-        Command::Batch { operations } => operations
-            .iter()
-            .all(|(Operation::Put(key, _) | Operation::Delete(key))| accept(*key)),
-        Command::Once { command, .. } => {
-            Command::decode_once(*command).is_ok_and(|command| all_written(&command, accept))
+    match command.info().keys {
+        Keys::Named(keys) => keys.iter().all(|(key, access)| !access.writes() || accept(key)),
+        Keys::Once(_, command) => {
+            Command::decode_once(command).is_ok_and(|command| all_written(&command, accept))
         }
-        Command::Transaction { steps, .. } | Command::Exec { steps, .. } => {
-            steps.iter().all(|step| match step.decode() {
-                Ok(Decoded::Write(command)) => all_written(&command, accept),
-                Ok(Decoded::Read(_)) => true,
-                Err(_) => false,
-            })
-        }
-        Command::Flush | Command::FlushSpan { .. } => false,
+        Keys::Steps(_, steps) => steps.iter().all(|step| match step.decode() {
+            Ok(Decoded::Write(command)) => all_written(&command, accept),
+            Ok(Decoded::Read(_)) => true,
+            Err(_) => false,
+        }),
+        Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => false,
     }
 }
 
@@ -137,18 +118,13 @@ fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool)
 /// `None` for any other read, and for one with so many keys that checking them would delay other requests.
 pub fn point_keys(query: &[u8]) -> Option<Vec<Slice<'_>>> {
     let keys = match Query::decode(query) {
-        Ok(Query::Get { key } | Query::Length { key } | Query::Range { key, .. }) => vec![key],
-        Ok(Query::GetMany { keys } | Query::Exists { keys } | Query::Versions { keys }) => keys,
-        // The answer to `Expiry` includes the group's time.
-        Ok(
-            Query::Expiry { .. }
-            | Query::Scan(_)
-            | Query::Count
-            | Query::CountSpan { .. }
-            | Query::Weigh { .. },
-        ) => {
-            return None;
-        }
+        Ok(query) => match query.info().keys {
+            // The answer about a time to live includes the group's clock, which every entry advances.
+            Keys::Named(keys) if keys.iter().all(|(_, access)| access != Access::TimeToLive) => {
+                keys.iter().map(|(key, _)| key).collect()
+            }
+            _ => return None,
+        },
         Err(_) => Look::decode(query).ok()?.keys,
     };
     (keys.len() <= LOOKED_KEYS_MAX).then_some(keys)

@@ -4,15 +4,20 @@
 //! The reads are only hints, so this module is no part of the deterministic behaviour. It looks at the state before the batch,
 //! in which rows that are not loaded yet seem absent. A row that it overlooks is read from the disk when the entry is applied.
 
-use crate::command::{Command, Expect, Operation, Slice};
+use crate::command::{Command, Decoded};
+use crate::encoding::Slice;
+use crate::info::{Keys, NamedKeys};
+use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
+use crate::keyspace::span::Span;
+use crate::keyspace::split::rows_of;
+use crate::keyspace::state::{
+    Counters, State, USER, deadline_row, deadline_rows, read_deadline_row, user_key,
+};
 use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVERY, SWEPT_MAX};
-use crate::once::{ANSWER, BEHIND, Mark, SWEPT, answer_row};
+use crate::operands::{Mark, Step, Watched};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
-use crate::span::Span;
-use crate::split::rows_of;
-use crate::state::{Counters, State, USER, deadline_row, deadline_rows, read_deadline_row, user_key};
-use crate::transaction::{Decoded, Step, Watched};
+use crate::txn::once::SWEPT;
 use bytes::Bytes;
 use multiraft::Stamp;
 use std::ops::{Bound, ControlFlow};
@@ -84,54 +89,24 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     }
 
     fn write(&mut self, command: &Command<'_>) {
-        match command {
-            Command::Put { key, .. } => self.key(*key, false),
-            Command::Set { key, get, .. } => self.key(*key, *get),
-            Command::CompareAndSet { key, expect, .. } => self.key(*key, matches!(expect, Expect::Value(_))),
-            Command::Take { key }
-            | Command::Touch { key, .. }
-            | Command::Add { key, .. }
-            | Command::AddFloat { key, .. }
-            | Command::Append { key, .. }
-            | Command::SetRange { key, .. }
-            | Command::Expire { key, .. }
-            | Command::SetBit { key, .. } => self.key(*key, true),
-            Command::Delete { keys } => self.keys(keys, false),
-            Command::PutMany { pairs, .. } => pairs.iter().for_each(|(key, _)| self.key(*key, false)),
-            Command::Batch { operations } if operations.is_empty() => self.uncounted(),
-            Command::Batch { operations } => {
-                for Operation::Put(key, _) | Operation::Delete(key) in operations {
-                    self.key(*key, false);
-                }
-            }
-            Command::Rename { key, to, .. } | Command::Copy { key, to, .. } => {
-                self.key(*key, true);
-                self.key(*to, false);
-            }
-            Command::Combine { to, keys, .. } => {
-                self.keys(keys, true);
-                self.key(*to, false);
-            }
-            Command::Flush => self.flush(self.span),
-            Command::FlushSpan { start, end } => self.flush(Span::new(*start, *end)),
-            Command::Once { mark, command } => self.once(mark, *command),
-            Command::Transaction { watched, steps } | Command::Exec { watched, steps, .. } => {
-                self.transaction(watched, steps);
-            }
+        match command.info().keys {
+            // An empty batch counts the keys that a split or a merge left uncounted.
+            Keys::Named(NamedKeys::Operations([])) => self.uncounted(),
+            Keys::Named(keys) => self.keys(keys),
+            Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.flush(span),
+            Keys::All => self.flush(self.span),
+            Keys::Once(mark, command) => self.once(mark, command),
+            Keys::Steps(watched, steps) => self.transaction(watched, steps),
         }
     }
 
     fn read(&mut self, query: &Query<'_>) {
-        match query {
-            Query::Get { key } | Query::Range { key, .. } => self.key(*key, true),
-            Query::Length { key } | Query::Expiry { key } => self.key(*key, false),
-            Query::GetMany { keys } => self.keys(keys, true),
-            Query::Exists { keys } | Query::Versions { keys } => self.keys(keys, false),
-            Query::Scan(_) | Query::Count | Query::CountSpan { .. } | Query::Weigh { .. } => {
-                if self.span.holds_query(query) && self.may_scan() {
-                    evaluate_now(self.state, query, &self.counters, self.span);
-                }
+        match query.info().keys {
+            Keys::Named(keys) => self.keys(keys),
+            keys if keys.are_within(self.span) && self.may_scan() => {
+                evaluate_now(self.state, query, &self.counters, self.span);
             }
+            _ => {}
         }
     }
 
@@ -159,8 +134,9 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }
     }
 
-    fn keys(&mut self, keys: &[Slice<'_>], needs_values: bool) {
-        keys.iter().for_each(|key| self.key(*key, needs_values));
+    fn keys(&mut self, keys: NamedKeys<'_, '_>) {
+        keys.iter()
+            .for_each(|(key, access)| self.key(key, access.reads_value()));
     }
 
     fn key(&mut self, key: Slice<'_>, needs_value: bool) {

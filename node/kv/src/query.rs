@@ -1,18 +1,23 @@
 //! The reads: types, encoding, and their evaluation against a group's applied state. They change nothing.
 
+pub mod expiring;
+pub mod look;
+
 use crate::answer::{self, Failure, Page};
-use crate::command::{Slice, Undecodable, decode, encode};
-use crate::expiring::Expiring;
+use crate::encoding::{Slice, Undecodable, body, decode, encode};
+use crate::feature_level::BASE_LEVEL;
+use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
+use crate::keyspace::span::Span;
+use crate::keyspace::state::{Counters, State, user_key, user_row, user_rows};
+use crate::keyspace::{glob, split};
 use crate::limits::{
     GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOKED_BYTES_MAX, SCAN_BYTES_MAX,
     SCAN_EXAMINED_MAX,
 };
-use crate::look::{self, Look};
 use crate::record::Record;
-use crate::span::Span;
-use crate::state::{Counters, State, user_key, user_row, user_rows};
-use crate::{glob, split};
 use bytes::Bytes;
+use expiring::Expiring;
+use look::Look;
 use multiraft::{Queried, Stamp};
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
@@ -106,28 +111,43 @@ pub struct Scan<'a> {
 impl<'a> Query<'a> {
     /// The bytes to send.
     pub fn encode(&self) -> Bytes {
-        encode(self, 24 + self.routing_key().map_or(0, <[u8]>::len))
+        encode(self)
     }
 
     /// Reads what was sent.
     pub fn decode(payload: &'a [u8]) -> Result<Query<'a>, Undecodable> {
-        decode(payload)
+        decode(body(payload)?)
     }
 
-    /// A key by which the query is routed; None: it names its group itself.
+    /// Returns the description of the query.
+    #[rustfmt::skip]
+    pub fn info(&self) -> CommandInfo<'_, 'a> {
+        use Access::{Metadata, Read, TimeToLive};
+        use AnswerSize::{Rows, Short, Value, Values};
+        let (keys, answer, level) = match *self {
+            Query::Get { key } => (Keys::one(key, Read), Value, BASE_LEVEL),
+            Query::GetMany { ref keys } => (Keys::list(keys, Read), Values, BASE_LEVEL),
+            Query::Exists { ref keys } => (Keys::list(keys, Metadata), Short, BASE_LEVEL),
+            Query::Length { key } => (Keys::one(key, Metadata), Short, BASE_LEVEL),
+            Query::Range { key, start, end } => {
+                (Keys::one(key, Read), if start == end { Short } else { Value }, BASE_LEVEL)
+            }
+            Query::Expiry { key } => (Keys::one(key, TimeToLive), Short, BASE_LEVEL),
+            Query::Scan(Scan { start, end, examine, values, .. }) => {
+                let answer = if values { Rows } else { AnswerSize::Keys(examine) };
+                (Keys::From(Span::new(start, end)), answer, BASE_LEVEL)
+            }
+            Query::Count => (Keys::All, Short, BASE_LEVEL),
+            Query::Versions { ref keys } => (Keys::list(keys, Metadata), Short, BASE_LEVEL),
+            Query::CountSpan { start, end } => (Keys::Exactly(Span::new(start, end)), Short, BASE_LEVEL),
+            Query::Weigh { start, end, .. } => (Keys::From(Span::new(start, end)), Short, BASE_LEVEL),
+        };
+        CommandInfo { keys, growth: Growth::None, answer, level }
+    }
+
+    /// Returns the key that routes the query, or `None` if the request must name its group.
     pub fn routing_key(&self) -> Option<&'a [u8]> {
-        match self {
-            Query::Get { key } | Query::Length { key } | Query::Range { key, .. } | Query::Expiry { key } => {
-                Some(key.0)
-            }
-            Query::GetMany { keys } | Query::Exists { keys } | Query::Versions { keys } => {
-                keys.first().map(|key| key.0)
-            }
-            Query::Scan(Scan { start, .. }) | Query::CountSpan { start, .. } | Query::Weigh { start, .. } => {
-                Some(start.0)
-            }
-            Query::Count => None,
-        }
+        self.info().keys.routing_key()
     }
 }
 
@@ -153,7 +173,7 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
         });
     }
     let answer = match (Query::decode(query), Look::decode(query)) {
-        (Ok(query), _) if span.holds_query(&query) => reader.answer(&query, &counters),
+        (Ok(query), _) if query.info().keys.are_within(span) => reader.answer(&query, &counters),
         // The span was a range before a merge. No other range has its keys, so `WrongRange` would be asked about for ever.
         (Ok(Query::CountSpan { start, end }), _)
             if span.contains(start.0) && span.covers(Span::new(start, end)) =>

@@ -1,8 +1,9 @@
 //! Ranges that split and merge at random, while keys are written and expire, hold what one plain map does.
 
 use super::*;
-use crate::split::{Totals, absorb, rows_of};
-use crate::state::{user_key, user_row};
+use crate::keyspace::split::{Totals, absorb, rows_of};
+use crate::keyspace::state::{user_key, user_row};
+use crate::{KeyCommand, StringCommand};
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ impl Range {
     /// Purges, and counts what is not counted.
     fn keep_up(&mut self, now: u64) {
         let operations = Vec::new();
-        self.run(now, &Command::Batch { operations });
+        self.run(now, &Command::String(StringCommand::Batch { operations }));
     }
 
     fn count(&self, now: u64) -> Option<Answer> {
@@ -74,13 +75,13 @@ fn whole() -> Range {
 }
 
 fn set(key: &[u8], lifetime: Lifetime) -> Command<'_> {
-    Command::Set {
+    Command::String(StringCommand::Set {
         key: Slice(key),
         value: Slice(key),
         condition: Condition::Always,
         lifetime,
         get: false,
-    }
+    })
 }
 
 /// The same on ranges and in a map of deadlines.
@@ -104,17 +105,17 @@ fn play(mut seed: u64) {
                 map.insert(key[0], deadline);
             }
             2 => {
-                let expire = Command::Expire {
+                let expire = Command::Key(KeyCommand::Expire {
                     key: Slice(&key),
                     lifetime,
                     condition: ExpireCondition::default(),
-                };
+                });
                 ranges[at].run(now, &expire);
                 map.entry(key[0]).and_modify(|old| *old = deadline);
             }
             3 => {
                 let keys = vec![Slice(&key)];
-                ranges[at].run(now, &Command::Delete { keys });
+                ranges[at].run(now, &Command::Key(KeyCommand::Delete { keys }));
                 map.remove(&key[0]);
             }
             4 if ranges[at].start < key => {
@@ -158,7 +159,7 @@ fn a_deadline_from_before_a_split_ends_no_key_after_a_merge() {
     let mut right = left.split([4]);
     right.run(2, &set(&[5], Lifetime::Forever));
     let keys = vec![Slice(&[6])];
-    right.run(2, &Command::Delete { keys });
+    right.run(2, &Command::Key(KeyCommand::Delete { keys }));
     left.merge(right);
     left.keep_up(3);
     check(&mut left, &BTreeMap::from([(5, u64::MAX)]), 100);

@@ -1,8 +1,11 @@
 //! The state machine as a whole: what commands do, and that replicas agree however entries are batched.
 
 use super::*;
-use crate::command::{Condition, Expect, ExpireCondition, Lifetime, Operation};
 use crate::limits::{FLUSH_KEYS_MAX, PURGE_KEYS_MAX};
+use crate::operands::{Lifetime, Operation};
+use crate::types::keys::ExpireCondition;
+use crate::types::string::{Condition, Expect};
+use crate::{KeyCommand, StringCommand};
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
 use proptest::prelude::*;
@@ -29,20 +32,20 @@ fn key(text: &str) -> Slice<'_> {
 }
 
 fn put<'a>(name: &'a str, value: &'a str) -> Command<'a> {
-    Command::Put {
+    Command::String(StringCommand::Put {
         key: key(name),
         value: key(value),
-    }
+    })
 }
 
 fn set<'a>(name: &'a str, value: &'a str, lifetime: Lifetime) -> Command<'a> {
-    Command::Set {
+    Command::String(StringCommand::Set {
         key: key(name),
         value: key(value),
         condition: Condition::Always,
         lifetime,
         get: false,
-    }
+    })
 }
 
 fn get(rows: &Rows, stamp: u64, name: &str) -> Option<Option<String>> {
@@ -66,7 +69,7 @@ fn versions(rows: &Rows, stamp: u64, names: &[&str]) -> Vec<Option<u64>> {
 
 /// Adds one to `n` and reads it, if `watched` is as it was.
 fn counted(rows: &mut Rows, stamp: u64, watched: &str, version: Option<u64>) -> Answer {
-    let add = Command::Add {
+    let add = StringCommand::Add {
         key: key("n"),
         delta: 1,
     }
@@ -119,7 +122,7 @@ fn a_watched_key_that_expires_has_changed() {
 fn a_step_that_fails_stops_no_other_and_what_is_no_step_stops_all() {
     let mut rows = Rows::new();
     apply(&mut rows, 1, put("text", "x"));
-    let wrong = Command::Add {
+    let wrong = StringCommand::Add {
         key: key("text"),
         delta: 1,
     }
@@ -158,11 +161,11 @@ fn a_transaction_names_the_keys_of_its_steps() {
         keys: vec![key("b"), key("z")],
     }
     .encode();
-    let rename = Command::Rename {
+    let rename = Command::Key(KeyCommand::Rename {
         key: key("b"),
         to: key("z"),
         absent: false,
-    };
+    });
     let transaction = |step| Command::Transaction {
         watched: vec![],
         steps: vec![Step::Write(Slice(&inside)), step],
@@ -195,10 +198,12 @@ fn a_transaction_names_the_keys_of_its_steps() {
 #[test]
 fn a_value_moves_with_its_deadline() {
     let mut rows = Rows::new();
-    let rename = |absent| Command::Rename {
-        key: key("a"),
-        to: key("b"),
-        absent,
+    let rename = |absent| {
+        Command::Key(KeyCommand::Rename {
+            key: key("a"),
+            to: key("b"),
+            absent,
+        })
     };
     assert_eq!(apply(&mut rows, 1, rename(false)), Answer::Nil);
     apply(&mut rows, 1, set("a", "v", Lifetime::After(100)));
@@ -208,7 +213,7 @@ fn a_value_moves_with_its_deadline() {
     assert_eq!(get(&rows, 60, "a"), Some(None));
     assert_eq!(get(&rows, 60, "b"), Some(Some("v".to_owned())));
     assert_eq!(ask(&rows, 2, Query::Count), Some(Answer::Integer(1)));
-    apply(&mut rows, 101, Command::Delete { keys: vec![] });
+    apply(&mut rows, 101, Command::Key(KeyCommand::Delete { keys: vec![] }));
     assert_eq!(
         ask(&rows, 101, Query::Count),
         Some(Answer::Integer(0)),
@@ -280,11 +285,13 @@ fn purging_is_bounded_and_goes_on_with_later_entries() {
 #[test]
 fn versions_grow_and_compare_and_set_holds_to_them() {
     let mut rows = Rows::new();
-    let cas = |expect, value| Command::CompareAndSet {
-        key: key("k"),
-        expect,
-        value,
-        lifetime: Lifetime::Forever,
+    let cas = |expect, value| {
+        Command::String(StringCommand::CompareAndSet {
+            key: key("k"),
+            expect,
+            value,
+            lifetime: Lifetime::Forever,
+        })
     };
     assert_eq!(
         apply(&mut rows, 1, cas(Expect::Absent, Some(key("a")))),
@@ -318,8 +325,14 @@ fn a_flush_is_bounded_and_says_what_is_left() {
     for number in 0..FLUSH_KEYS_MAX + 3 {
         apply(&mut rows, 1, set(&number.to_string(), "v", Lifetime::Until(100)));
     }
-    assert_eq!(apply(&mut rows, 2, Command::Flush), Answer::Integer(3));
-    assert_eq!(apply(&mut rows, 2, Command::Flush), Answer::Integer(0));
+    assert_eq!(
+        apply(&mut rows, 2, Command::Key(KeyCommand::Flush)),
+        Answer::Integer(3)
+    );
+    assert_eq!(
+        apply(&mut rows, 2, Command::Key(KeyCommand::Flush)),
+        Answer::Integer(0)
+    );
     assert_eq!(rows.len(), 1, "no index row is left behind");
 }
 
@@ -421,14 +434,14 @@ fn lifetimes() -> impl Strategy<Value = Lifetime> {
 }
 
 fn within_a_transaction(name: Slice<'_>, other: Slice<'_>, value: Slice<'_>) -> Bytes {
-    let rename = Command::Rename {
+    let rename = Command::Key(KeyCommand::Rename {
         key: other,
         to: name,
         absent: false,
-    };
-    let (rename, take) = (rename.encode(), Command::Take { key: name }.encode());
+    });
+    let (rename, take) = (rename.encode(), StringCommand::Take { key: name }.encode());
     let (put, read) = (
-        Command::Put { key: name, value }.encode(),
+        StringCommand::Put { key: name, value }.encode(),
         Query::Get { key: other }.encode(),
     );
     let watched = vec![Watched {
@@ -456,53 +469,53 @@ fn steps() -> impl Strategy<Value = Logged> {
         .prop_map(|(kind, name, other, value, lifetime, condition, flag)| {
             let (name, other, value) = (key(name), key(other), key(value));
             let command = match kind {
-                0 => Command::Put { key: name, value },
-                12 => Command::Rename {
+                0 => Command::String(StringCommand::Put { key: name, value }),
+                12 => Command::Key(KeyCommand::Rename {
                     key: name,
                     to: other,
                     absent: flag,
-                },
+                }),
                 13 => return within_a_transaction(name, other, value),
-                1 | 2 => Command::Set {
+                1 | 2 => Command::String(StringCommand::Set {
                     key: name,
                     value,
                     condition,
                     lifetime,
                     get: flag,
-                },
-                3 => Command::Delete {
+                }),
+                3 => Command::Key(KeyCommand::Delete {
                     keys: vec![name, other],
-                },
-                4 => Command::Take { key: name },
-                5 => Command::Touch { key: name, lifetime },
-                6 => Command::PutMany {
+                }),
+                4 => Command::String(StringCommand::Take { key: name }),
+                5 => Command::String(StringCommand::Touch { key: name, lifetime }),
+                6 => Command::String(StringCommand::PutMany {
                     pairs: vec![(name, value), (other, value)],
                     absent: flag,
-                },
-                7 => Command::Add { key: name, delta: 3 },
-                8 => Command::Append {
+                }),
+                7 => Command::String(StringCommand::Add { key: name, delta: 3 }),
+                8 => Command::String(StringCommand::Append {
                     key: name,
                     value,
                     bytes_max: 64,
-                },
-                9 => Command::Expire {
+                }),
+                9 => Command::Key(KeyCommand::Expire {
                     key: name,
                     lifetime,
                     condition: ExpireCondition {
                         none: flag,
                         ..Default::default()
                     },
-                },
-                10 => Command::Batch {
+                }),
+                10 => Command::String(StringCommand::Batch {
                     operations: vec![Operation::Put(name, value), Operation::Delete(other)],
-                },
-                _ if flag => Command::Flush,
-                _ => Command::SetRange {
+                }),
+                _ if flag => Command::Key(KeyCommand::Flush),
+                _ => Command::String(StringCommand::SetRange {
                     key: name,
                     offset: 3,
                     value,
                     bytes_max: 64,
-                },
+                }),
             };
             command.encode()
         });
@@ -583,7 +596,7 @@ fn rows_of(keys: &[&'static [u8]]) -> BTreeMap<Bytes, Bytes> {
     let mut applier = Applier::begin(&mut rows);
     for key in keys {
         let (key, value) = (Slice(key), Slice(key));
-        applier.command(Stamp(1), &Command::Put { key, value }.encode());
+        applier.command(Stamp(1), &StringCommand::Put { key, value }.encode());
     }
     applier.finish();
     rows
@@ -604,7 +617,11 @@ fn what_an_older_version_counted_without_bytes_is_counted_anew() {
         (None, Some(0))
     );
     assert_eq!(ask(&rows, 1, Query::Count), Some(Answer::Integer(2)));
-    apply(&mut rows, 1, Command::Batch { operations: vec![] });
+    apply(
+        &mut rows,
+        1,
+        Command::String(StringCommand::Batch { operations: vec![] }),
+    );
     assert_eq!(outlook(&rows), counted);
     check_rows(&rows);
 }
@@ -676,10 +693,10 @@ fn counts_and_flushes_of_a_span_are_for_the_group_that_has_it() {
         );
     }
     let mut flush = |start: &'static [u8], end: Option<&'static [u8]>| {
-        let command = Command::FlushSpan {
+        let command = Command::Key(KeyCommand::FlushSpan {
             start: Slice(start),
             end: end.map(Slice),
-        };
+        });
         let mut applier = Applier::begin_within(&mut rows, span);
         let answer = applier.command(Stamp(1), &command.encode());
         applier.finish();

@@ -1,10 +1,13 @@
 //! Which of a group's keys a request is about, for whoever looks where the load of a range lies. It decides nothing: where a
 //! request names several keys that may lie in different ranges, one of them stands for all.
 
-use crate::command::{Command, Operation, Slice};
-use crate::look::Look;
-use crate::query::{Query, Scan};
-use crate::transaction::Step;
+use crate::command::Command;
+use crate::encoding::Slice;
+use crate::info::{Access, Keys};
+use crate::keyspace::span::Span;
+use crate::operands::Step;
+use crate::query::Query;
+use crate::query::look::Look;
 use bytes::Bytes;
 
 /// Keys that one request is about.
@@ -40,53 +43,40 @@ impl<'a> Touched<'a> {
     /// By an encoded query. `draw` chooses one of several keys.
     pub fn by_query(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
         if let Ok(look) = Look::decode(payload) {
-            return one_of(&look.keys, draw);
+            return Touched::by_keys(Keys::list(&look.keys, Access::Read), draw);
         }
-        Some(match Query::decode(payload).ok()? {
-            Query::GetMany { keys } | Query::Exists { keys } | Query::Versions { keys } => {
-                one_of(&keys, draw)?
-            }
-            // Without an end it is a page, which lies where it begins.
-            Query::Scan(Scan { start, end, .. }) | Query::CountSpan { start, end } => span(start, end),
-            Query::Weigh { .. } => return None, // the node's own
-            query => key(query.routing_key()?),
-        })
+        match Query::decode(payload).ok()? {
+            Query::Weigh { .. } => None, // Only the node itself sends this query, so it is not client load.
+            query => Touched::by_keys(query.info().keys, draw),
+        }
     }
 
-    /// By an encoded command.
+    /// Returns the keys of an encoded command. `draw` chooses one of several keys.
     pub fn by_command(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
-        Some(match Command::decode(payload).ok()? {
-            Command::Delete { keys } => one_of(&keys, draw)?,
-            Command::PutMany { pairs, .. } => key(pairs.get(index(draw, pairs.len())?)?.0.0),
-            Command::Batch { operations } => match operations.get(index(draw, operations.len())?)? {
-                Operation::Put(name, _) | Operation::Delete(name) => key(name.0),
-            },
-            Command::FlushSpan { start, end } => span(start, end),
-            Command::Transaction { steps, .. } | Command::Exec { steps, .. } => {
+        Touched::by_keys(Command::decode(payload).ok()?.info().keys, draw)
+    }
+
+    fn by_keys(keys: Keys<'_, 'a>, draw: u64) -> Option<Touched<'a>> {
+        match keys {
+            Keys::Named(keys) => Some(key(keys.get(index(draw, keys.count())?)?.0.0)),
+            // A scan without an end reads one page, which lies where the scan starts.
+            Keys::Within(Span { start, end })
+            | Keys::Exactly(Span { start, end })
+            | Keys::From(Span { start, end }) => Some(Touched { first: start, end }),
+            Keys::Steps(_, steps) => {
                 let rest = draw.checked_div(steps.len() as u64)?;
                 match steps.get(index(draw, steps.len())?)? {
-                    Step::Write(Slice(command)) => Touched::by_command(command, rest)?,
-                    Step::Read(Slice(query)) => Touched::by_query(query, rest)?,
+                    Step::Write(Slice(command)) => Touched::by_command(command, rest),
+                    Step::Read(Slice(query)) => Touched::by_query(query, rest),
                 }
             }
-            command => key(command.routing_key()?),
-        })
+            Keys::All | Keys::Once(..) => keys.routing_key().map(key),
+        }
     }
 }
 
 fn key(first: &[u8]) -> Touched<'_> {
     Touched { first, end: None }
-}
-
-fn span<'a>(start: Slice<'a>, end: Option<Slice<'a>>) -> Touched<'a> {
-    Touched {
-        first: start.0,
-        end: end.map(|end| end.0),
-    }
-}
-
-fn one_of<'a>(keys: &[Slice<'a>], draw: u64) -> Option<Touched<'a>> {
-    Some(key(keys.get(index(draw, keys.len())?)?.0))
 }
 
 fn index(draw: u64, length: usize) -> Option<usize> {
@@ -96,18 +86,20 @@ fn index(draw: u64, length: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::KeyCommand;
+    use crate::StringCommand;
 
     #[test]
     fn one_of_several_keys_stands_for_all_and_a_span_for_itself() {
         let keys = vec![Slice(b"a"), Slice(b"b"), Slice(b"c")];
         let many = Query::GetMany { keys: keys.clone() }.encode();
-        let delete = Command::Delete { keys }.encode();
+        let delete = KeyCommand::Delete { keys }.encode();
         for (draw, wanted) in [(0, b"a"), (4, b"b"), (5, b"c")] {
             assert_eq!(Touched::by_query(&many, draw), Some(key(wanted)));
             assert_eq!(Touched::by_command(&delete, draw), Some(key(wanted)));
         }
         let (start, end) = (Slice(b"a"), Some(Slice(b"x")));
-        let flush = Command::FlushSpan { start, end }.encode();
+        let flush = KeyCommand::FlushSpan { start, end }.encode();
         let whole = Some(Touched {
             first: b"a",
             end: Some(b"x"),
@@ -115,7 +107,7 @@ mod tests {
         assert_eq!(Touched::by_command(&flush, 1), whole);
         let (get, put) = (
             Query::Get { key: Slice(b"a") }.encode(),
-            Command::Take { key: Slice(b"b") }.encode(),
+            StringCommand::Take { key: Slice(b"b") }.encode(),
         );
         let exec = Command::Exec {
             watched: vec![],
@@ -125,7 +117,7 @@ mod tests {
         for (draw, wanted) in [(0, b"a"), (1, b"b"), (2, b"a")] {
             assert_eq!(Touched::by_command(&exec.encode(), draw), Some(key(wanted)));
         }
-        let nothing = Command::Batch { operations: vec![] }.encode();
+        let nothing = StringCommand::Batch { operations: vec![] }.encode();
         assert_eq!(Touched::by_command(&nothing, 1), None);
         assert_eq!(Touched::by_query(b"garbage", 1), None);
     }

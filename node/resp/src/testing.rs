@@ -6,8 +6,8 @@ use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::SCAN_EXAMINED_MAX;
 use flotilla_kv::{
-    Answer, Applier, Command, Expiring, Failure, Inherited, Look, Query, Scan, Slice, Span, State,
-    evaluate_within,
+    Answer, Applier, Command, Expiring, Failure, Inherited, KeyCommand, Look, Query, Scan, Slice, Span,
+    State, StringCommand, evaluate_within,
 };
 use flotilla_service::{Kind, RangeRoute, Request, Service, Target};
 use multiraft::{GroupId, Outcome, Queried, Stamp, Ticket};
@@ -105,7 +105,7 @@ impl MemoryService {
         let request = Request {
             target: Target::Key(Bytes::copy_from_slice(key.0)),
             kind: Kind::Write,
-            payload: Command::Put { key, value }.encode(),
+            payload: StringCommand::Put { key, value }.encode(),
             timeout: Duration::ZERO,
         };
         self.run(&request);
@@ -195,8 +195,8 @@ fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
         let page = page_of(rows, &from);
         for (key, value) in &page.rows {
             let (key, value) = (Slice(key), Slice(value.as_deref().unwrap_or_default()));
-            run(&mut taken, &Command::Put { key, value });
-            run(rows, &Command::Delete { keys: vec![key] });
+            run(&mut taken, &Command::String(StringCommand::Put { key, value }));
+            run(rows, &Command::Key(KeyCommand::Delete { keys: vec![key] }));
         }
         start = page.next;
     }

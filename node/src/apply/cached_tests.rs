@@ -2,7 +2,7 @@
 
 use super::tests::{birth, watch};
 use super::*;
-use crate::kv::{Command, Condition, Lifetime, Look, Query, Scan, Slice};
+use crate::kv::{Command, Condition, KeyCommand, Lifetime, Look, Query, Scan, Slice, StringCommand};
 use crate::range_ops::audit;
 use multiraft::{
     Completion, CompletionSink, GroupRow, GroupWrite, Life, LogBatch, Membership, RaftStorage, WriteId,
@@ -32,7 +32,7 @@ fn name(number: usize) -> String {
 
 fn put(key: &str, bytes: usize) -> Bytes {
     let (key, value) = (Slice(key.as_bytes()), Slice(&vec![7; bytes]));
-    Command::Put { key, value }.encode()
+    StringCommand::Put { key, value }.encode()
 }
 
 fn entries(first: u64, commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> {
@@ -150,8 +150,8 @@ fn large_values_and_the_scans_of_flushes_and_audits_are_loaded_before_they_are_a
         from: Slice(b""),
         bytes: audit::PIECE_BYTES,
     };
-    let take = Command::Take { key: Slice(b"large") };
-    for command in [take.encode(), Command::Flush.encode(), sum.encode()] {
+    let take = Command::String(StringCommand::Take { key: Slice(b"large") });
+    for command in [take.encode(), KeyCommand::Flush.encode(), sum.encode()] {
         assert!(Cold::new().apply([command]) > 0);
     }
 }
@@ -183,13 +183,13 @@ fn a_cold_query_is_answered_only_from_all_its_rows_and_counted_once() {
 fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() {
     let mut cold = Cold::new();
     let [hot, written, expiring, absent] = [&b"key 000"[..], b"key 199", b"expiring", b"none"].map(Slice);
-    let set = Command::Set {
+    let set = Command::String(StringCommand::Set {
         key: expiring,
         value: hot,
         condition: Condition::Always,
         lifetime: Lifetime::After(500),
         get: false,
-    };
+    });
     cold.apply([set.encode()]);
     let mut pending = entries(KEYS as u64 + 3, [put("key 199", 1), put("new", 1)]);
     pending[1].payload = Payload::Noop(Stamp(2000));

@@ -3,7 +3,7 @@
 
 use super::{Local, Machine, Rows, lock};
 use crate::kv::clock_repair::{Repair, Repairs};
-use crate::kv::{self, Command};
+use crate::kv::{self, Command, StringCommand};
 use crate::pace::Pace;
 use crate::range_ops::merge::steps::is_taking;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ fn ordered(entry: &Entry) -> Option<(Stamp, Repair)> {
 
 /// Returns `true` for an empty `Batch`, which `ranges/upkeep.rs` proposes as long as a range has work to do.
 fn is_step(payload: &[u8]) -> bool {
-    matches!(Command::decode(payload), Ok(Command::Batch { operations }) if operations.is_empty())
+    matches!(Command::decode(payload), Ok(Command::String(StringCommand::Batch { operations })) if operations.is_empty())
 }
 
 /// Returns the entry with its time in place of its stamp.

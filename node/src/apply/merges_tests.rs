@@ -442,7 +442,7 @@ fn a_part_is_no_larger_than_a_write_of_the_largest_value() {
     for at in [KEYS, KEYS + 1] {
         let key = key(at);
         let (key, value) = (Slice(key.as_bytes()), Slice(&value));
-        child.run(&mut played, kv::Command::Put { key, value }.encode());
+        child.run(&mut played, kv::StringCommand::Put { key, value }.encode());
     }
     freeze(&mut child, &mut played, 2);
     let query = Export { from: Slice(b"") }.encode();

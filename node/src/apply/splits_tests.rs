@@ -2,7 +2,7 @@
 
 use super::tests::{NodeFile, birth};
 use super::*;
-use crate::kv::{Answer, Command, Condition, Lifetime, Query, Slice};
+use crate::kv::{Answer, Condition, Lifetime, Query, Slice, StringCommand};
 use crate::range_ops::split::{self, Part, Refused, Split};
 use multiraft::testing::MachineHarness;
 use multiraft::{
@@ -20,7 +20,7 @@ pub(super) fn key(at: usize) -> String {
 }
 
 pub(super) fn set(at: usize, lifetime: Lifetime) -> Bytes {
-    Command::Set {
+    StringCommand::Set {
         key: Slice(key(at).as_bytes()),
         value: Slice(b"value"),
         condition: Condition::Always,
@@ -32,7 +32,7 @@ pub(super) fn set(at: usize, lifetime: Lifetime) -> Bytes {
 
 pub(super) fn count() -> Bytes {
     let operations = Vec::new();
-    Command::Batch { operations }.encode()
+    StringCommand::Batch { operations }.encode()
 }
 
 pub(super) fn split_at(at: usize, generation: u64) -> Bytes {
@@ -296,7 +296,7 @@ fn whoever_wants_no_value_does_not_read_it_from_the_file() {
     let mut played = Played::new();
     let (key, value) = (Slice(b"long"), vec![0; BYTES]);
     let value = Slice(&value);
-    played.write([Command::Put { key, value }.encode()]);
+    played.write([StringCommand::Put { key, value }.encode()]);
     played.apply();
     played.checkpoint();
     let (state, group) = (&mut played.machine.state, PARENT);

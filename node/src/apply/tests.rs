@@ -1,7 +1,7 @@
 //! The machine over a real store passes multiraft's suite: real files, real threads, real crashes but for power.
 
 use super::*;
-use crate::kv::{Command, Condition, Lifetime, Query, Scan, Slice};
+use crate::kv::{Command, Condition, KeyCommand, Lifetime, Query, Scan, Slice, StringCommand};
 use crate::meta::{self, encoding::Described};
 use crate::telemetry::metrics::Identity;
 use multiraft::testing::{MachineHarness, machine_suite};
@@ -102,28 +102,30 @@ impl MachineHarness for NodeFile {
     fn command(&self, number: u64) -> Bytes {
         let (key, value) = (format!("key {}", number % 5), format!("value {number}"));
         let (key, value) = (Slice(key.as_bytes()), Slice(value.as_bytes()));
-        let set = |lifetime| Command::Set {
-            key,
-            value,
-            condition: Condition::Always,
-            lifetime,
-            get: true,
+        let set = |lifetime| {
+            Command::String(StringCommand::Set {
+                key,
+                value,
+                condition: Condition::Always,
+                lifetime,
+                get: true,
+            })
         };
         let command = match number % 8 {
-            0 => Command::Put { key, value },
+            0 => Command::String(StringCommand::Put { key, value }),
             1 => set(Lifetime::After(25)), // passes while the log is applied
             2 => set(Lifetime::After(5000)),
-            3 => Command::Take { key },
-            4 => Command::Delete { keys: vec![key] },
-            5 => Command::Append {
+            3 => Command::String(StringCommand::Take { key }),
+            4 => Command::Key(KeyCommand::Delete { keys: vec![key] }),
+            5 => Command::String(StringCommand::Append {
                 key,
                 value,
                 bytes_max: 40,
-            },
-            _ => Command::Add {
+            }),
+            _ => Command::String(StringCommand::Add {
                 key: Slice(b"sum"),
                 delta: number.cast_signed(),
-            },
+            }),
         };
         command.encode()
     }

@@ -1,7 +1,7 @@
 //! Removes expired keys from ranges that receive no writes.
 
 use crate::apply::Expiries;
-use crate::kv::Command;
+use crate::kv::StringCommand;
 use crate::service::{Kind, Request, Service, Target, ask};
 use crate::time::every;
 use crate::view::View;
@@ -22,7 +22,7 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Commits a stamp in every group led here in which a key has expired, so that expired keys leave the state without
 /// traffic.
 pub(crate) async fn expire(expiries: &Expiries, clock: HostClock, view: &View, service: &Arc<dyn Service>) {
-    let payload = Command::Batch {
+    let payload = StringCommand::Batch {
         operations: Vec::new(),
     }
     .encode();

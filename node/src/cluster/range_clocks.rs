@@ -2,7 +2,7 @@
 //! operator asks for it. `kv/clock_repair.rs` describes what a repair does.
 
 use super::clocks::{Clocks, WRONG_MS};
-use crate::kv::Command;
+use crate::kv::StringCommand;
 use crate::kv::clock_repair::Repair;
 use crate::kv::feature_level::FENCING_LEVEL;
 use crate::pace::confirmation::Confidence;
@@ -94,7 +94,7 @@ impl Clocks {
             ahead_ms,
             "repaired the clock of a range, as an operator asked"
         );
-        let step = Command::Batch {
+        let step = StringCommand::Batch {
             operations: Vec::new(),
         }
         .encode();

@@ -6,7 +6,7 @@
 
 use super::open::{Attempt, Open, Place};
 use super::{Routes, Shared};
-use crate::kv::{Answer, Command, Query, Slice};
+use crate::kv::{Answer, Command, KeyCommand, Query, Slice};
 use crate::service::{Kind, RangeRoute, Request, Target};
 use bytes::Bytes;
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
@@ -61,11 +61,11 @@ fn divide_query(query: &Query<'_>, routes: &Routes) -> Option<Parts> {
 
 fn divide_command(command: &Command<'_>, routes: &Routes) -> Option<Parts> {
     Some(match command {
-        Command::Delete { keys } => {
-            by_keys(keys, Whole::Sum, routes, |keys| Command::Delete { keys }.encode())
-        }
-        Command::FlushSpan { start, end } => by_span(*start, *end, routes, |start, end| {
-            Command::FlushSpan { start, end }.encode()
+        Command::Key(KeyCommand::Delete { keys }) => by_keys(keys, Whole::Sum, routes, |keys| {
+            KeyCommand::Delete { keys }.encode()
+        }),
+        Command::Key(KeyCommand::FlushSpan { start, end }) => by_span(*start, *end, routes, |start, end| {
+            KeyCommand::FlushSpan { start, end }.encode()
         }),
         _ => return None,
     })

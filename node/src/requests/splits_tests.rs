@@ -6,7 +6,9 @@ use super::*;
 use crate::gateway::resp::RespOptions;
 use crate::gateway::resp::testing::Gateway as RespGateway;
 use crate::kv::answer::Page;
-use crate::kv::{Answer, Applier, Command, Query, Scan, Slice, Span, evaluate_within};
+use crate::kv::{
+    Answer, Applier, Command, KeyCommand, Query, Scan, Slice, Span, StringCommand, evaluate_within,
+};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::telemetry::metrics::Identity;
 use multiraft::{Queried, ReplicaId, Stamp};
@@ -169,8 +171,8 @@ fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
     let (mut from, mut to) = (Applier::begin(rows), Applier::begin(&mut taken));
     for (key, value) in &found {
         let (key, value) = (Slice(key), Slice(value.as_deref().unwrap()));
-        to.command(Stamp(1), &Command::Put { key, value }.encode());
-        from.command(Stamp(1), &Command::Delete { keys: vec![key] }.encode());
+        to.command(Stamp(1), &StringCommand::Put { key, value }.encode());
+        from.command(Stamp(1), &KeyCommand::Delete { keys: vec![key] }.encode());
     }
     from.finish();
     to.finish();
@@ -223,7 +225,10 @@ fn answer(outcome: Outcome) -> Answer {
 
 fn put(node: &Requests, key: &[u8]) {
     let (key, value) = (Slice(key), Slice(key));
-    assert_eq!(write(node, &Command::Put { key, value }), Answer::Done);
+    assert_eq!(
+        write(node, &Command::String(StringCommand::Put { key, value })),
+        Answer::Done
+    );
 }
 
 fn slices<'a>(keys: &[&'a [u8]]) -> Vec<Slice<'a>> {
@@ -272,7 +277,7 @@ fn a_request_for_keys_of_several_ranges_is_cut_and_joined() {
     );
     cluster.split_before_each_request(&[b"c", b"d", b"o"]);
     assert_eq!(
-        write(&node, &Command::Delete { keys: keys.clone() }),
+        write(&node, &Command::Key(KeyCommand::Delete { keys: keys.clone() })),
         Answer::Integer(4)
     );
     assert_eq!(read(&node, &Query::Exists { keys }), Answer::Integer(0));
@@ -291,7 +296,7 @@ fn counts_and_flushes_reach_the_children() {
     assert_eq!(read(&node, &Query::CountSpan { start, end }), Answer::Integer(4));
     cluster.split_before_each_request(&[b"p", b"b"]);
     assert_eq!(
-        write(&node, &Command::FlushSpan { start, end }),
+        write(&node, &Command::Key(KeyCommand::FlushSpan { start, end })),
         Answer::Integer(0)
     );
     assert_eq!(read(&node, &Query::CountSpan { start, end }), Answer::Integer(0));
@@ -303,7 +308,7 @@ fn who_hears_nothing_new_waits_and_gives_up_in_time_without_a_guess() {
     let node = cluster.node();
     cluster.split(b"m");
     let (key, value) = (Slice(b"x"), Slice(b"v"));
-    let payload = Command::Put { key, value }.encode();
+    let payload = StringCommand::Put { key, value }.encode();
     let timeout = Duration::from_millis(400);
     let outcome = ask(&node, by_key(b"x"), Kind::Write, payload.clone(), timeout);
     assert_eq!(
@@ -369,7 +374,7 @@ fn a_forwarded_request_is_answered_with_what_this_node_knows() {
         kind: Kind::Write,
         group: GroupId(2),
         fence: None,
-        payload: Command::Put { key, value }.encode(),
+        payload: StringCommand::Put { key, value }.encode(),
     };
     let (sender, receiver) = channel();
     let reply: Reply = Box::new(move |bytes| sender.send(bytes).unwrap());

@@ -481,29 +481,34 @@ fn ended(payload: &[u8], answer: &[u8]) -> Option<GroupId> {
 /// turns, so that there are tombstones.
 pub(super) fn write(command: Command, pad: usize) -> Bytes {
     let (key, number) = (keys::name(command.key), command.write.to_le_bytes());
-    let append = kv::Command::Append {
+    let append = kv::Command::String(kv::StringCommand::Append {
         key: Slice(&key),
         value: Slice(&number),
         bytes_max: u64::MAX,
-    };
+    });
     if pad == 0 {
         return append.encode();
     }
     let lasting = [&key[..], &[0xa5, number[0] % LASTING_ROWS]].concat();
     let (passing, padding) = ([&key[..], &[0xa6]].concat(), vec![0xa5; pad]);
-    let fill = kv::Command::Set {
+    let fill = kv::Command::String(kv::StringCommand::Set {
         key: Slice(&lasting),
         value: Slice(&padding),
         condition: kv::Condition::Absent,
         lifetime: kv::Lifetime::Forever,
         get: false,
-    };
+    });
     let operation = match pad % 2 {
         0 => kv::Operation::Put(Slice(&passing), Slice(&number)),
         _ => kv::Operation::Delete(Slice(&passing)),
     };
     let operations = vec![operation];
-    let steps = [append, fill, kv::Command::Batch { operations }].map(|command| command.encode());
+    let steps = [
+        append,
+        fill,
+        kv::Command::String(kv::StringCommand::Batch { operations }),
+    ]
+    .map(|command| command.encode());
     let steps = steps.iter().map(|step| kv::Step::Write(Slice(step))).collect();
     let watched = Vec::new();
     kv::Command::Transaction { watched, steps }.encode()
@@ -512,7 +517,7 @@ pub(super) fn write(command: Command, pad: usize) -> Bytes {
 /// The write that a payload carries, if it is one.
 fn understand(payload: &[u8]) -> Option<Command> {
     match kv::Command::decode(payload).ok()? {
-        kv::Command::Append { key, value, .. } => Some(Command {
+        kv::Command::String(kv::StringCommand::Append { key, value, .. }) => Some(Command {
             write: u64::from_le_bytes(value.0.try_into().ok()?),
             key: keys::number(key.0)?,
         }),

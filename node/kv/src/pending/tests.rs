@@ -1,7 +1,7 @@
 //! The keys that pending entries block, and the entries that are barriers.
 
 use super::*;
-use crate::{BitOperation, Mark, Step};
+use crate::{BitOperation, KeyCommand, Mark, Operation, Step, StringCommand};
 use bytes::Bytes;
 use multiraft::{EntryId, Membership, NodeId, ReplicaId, Stamp};
 
@@ -10,7 +10,7 @@ const B: Slice<'static> = Slice(b"b");
 const C: Slice<'static> = Slice(b"c");
 
 fn put(key: Slice<'_>) -> Bytes {
-    Command::Put { key, value: C }.encode()
+    StringCommand::Put { key, value: C }.encode()
 }
 
 fn log(commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> {
@@ -51,7 +51,7 @@ fn exec(steps: &[Step<'_>]) -> Bytes {
 #[test]
 fn a_command_blocks_the_keys_that_it_may_change_or_all_keys() {
     let (key, to, absent, replace) = (A, B, false, true);
-    let (put_b, flush) = (put(B), Command::Flush.encode());
+    let (put_b, flush) = (put(B), KeyCommand::Flush.encode());
     let get_a = Query::Get { key }.encode();
     let (pairs, keys) = (vec![(A, C), (B, C)], vec![A]);
     let operations = vec![Operation::Put(A, C), Operation::Delete(B)];
@@ -59,14 +59,14 @@ fn a_command_blocks_the_keys_that_it_may_change_or_all_keys() {
     let steps = [Step::Read(Slice(&get_a)), Step::Write(Slice(&put_b))];
     let cases = [
         (put(A), "bc"),
-        (Command::Delete { keys: vec![A, C] }.encode(), "b"),
-        (Command::PutMany { pairs, absent }.encode(), "c"),
-        (Command::Batch { operations }.encode(), "c"),
-        (Command::Rename { key, to, absent }.encode(), "c"),
-        (Command::Copy { key, to, replace }.encode(), "ac"),
-        (Command::Combine { operation, to, keys }.encode(), "ac"),
+        (KeyCommand::Delete { keys: vec![A, C] }.encode(), "b"),
+        (StringCommand::PutMany { pairs, absent }.encode(), "c"),
+        (StringCommand::Batch { operations }.encode(), "c"),
+        (KeyCommand::Rename { key, to, absent }.encode(), "c"),
+        (KeyCommand::Copy { key, to, replace }.encode(), "ac"),
+        (StringCommand::Combine { operation, to, keys }.encode(), "ac"),
         (once(&exec(&steps)), "ac"),
-        (Command::FlushSpan { start: C, end: None }.encode(), ""),
+        (KeyCommand::FlushSpan { start: C, end: None }.encode(), ""),
         (exec(&[Step::Write(Slice(&flush))]), ""),
         (exec(&[Step::Write(Slice(b"garbage"))]), ""),
         (once(&once(&put_b)), ""),
@@ -110,7 +110,7 @@ fn a_barrier_blocks_only_reads_behind_it_and_only_until_it_is_applied() {
 fn an_entry_with_more_keys_than_can_be_tracked_is_a_barrier() {
     let mut keys = vec![A; WRITES_MAX];
     keys.push(B);
-    let entries = log([Command::Delete { keys }.encode(), put(C)]);
+    let entries = log([KeyCommand::Delete { keys }.encode(), put(C)]);
     let mut pending = PendingWrites::default();
     assert_eq!(spared(&mut pending, &entries), "");
     assert_eq!(pending.writes.len(), WRITES_MAX);

@@ -1,8 +1,11 @@
 //! A prefetch reads exactly the rows that applying reads, and whole values only where applying does.
 
 use super::*;
-use crate::state::{Visit, VisitHeads};
-use crate::{Applier, BitOperation, Condition, ExpireCondition, Inherited, Lifetime, Scan};
+use crate::keyspace::state::{Visit, VisitHeads};
+use crate::{
+    Applier, BitOperation, Condition, Expect, ExpireCondition, Inherited, KeyCommand, Lifetime, Operation,
+    Scan, StringCommand,
+};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -97,13 +100,13 @@ const B: Slice<'static> = Slice(b"b");
 const ONE: Slice<'static> = Slice(b"1");
 
 fn set(key: Slice<'_>, lifetime: Lifetime, get: bool) -> Command<'_> {
-    Command::Set {
+    Command::String(StringCommand::Set {
         key,
         value: ONE,
         condition: Condition::Always,
         lifetime,
         get,
-    }
+    })
 }
 
 fn once(number: u64, command: &[u8]) -> Command<'_> {
@@ -130,69 +133,71 @@ fn filled() -> Recorded {
 #[test]
 fn every_command_is_prefetched() {
     let (key, to, value, bytes_max, lifetime) = (A, B, ONE, 100, Lifetime::After(5));
-    let swap = |expect| Command::CompareAndSet {
-        key,
-        expect,
-        value: Some(value),
-        lifetime,
+    let swap = |expect| {
+        Command::String(StringCommand::CompareAndSet {
+            key,
+            expect,
+            value: Some(value),
+            lifetime,
+        })
     };
     let commands = [
-        Command::Put { key, value },
+        Command::String(StringCommand::Put { key, value }),
         set(key, lifetime, false),
         set(key, lifetime, true),
-        Command::Delete { keys: vec![A, B] },
-        Command::Take { key },
-        Command::Touch { key, lifetime },
-        Command::PutMany {
+        Command::Key(KeyCommand::Delete { keys: vec![A, B] }),
+        Command::String(StringCommand::Take { key }),
+        Command::String(StringCommand::Touch { key, lifetime }),
+        Command::String(StringCommand::PutMany {
             pairs: vec![(Slice(b"x"), ONE), (B, ONE)],
             absent: true,
-        },
-        Command::Add { key, delta: 1 },
-        Command::AddFloat { key, delta: ONE },
-        Command::Append {
+        }),
+        Command::String(StringCommand::Add { key, delta: 1 }),
+        Command::String(StringCommand::AddFloat { key, delta: ONE }),
+        Command::String(StringCommand::Append {
             key,
             value,
             bytes_max,
-        },
-        Command::SetRange {
+        }),
+        Command::String(StringCommand::SetRange {
             key,
             offset: 1,
             value,
             bytes_max,
-        },
-        Command::Expire {
+        }),
+        Command::Key(KeyCommand::Expire {
             key,
             lifetime,
             condition: ExpireCondition::default(),
-        },
+        }),
         swap(Expect::Present),
         swap(Expect::Value(ONE)),
-        Command::Batch {
+        Command::String(StringCommand::Batch {
             operations: vec![Operation::Put(A, ONE), Operation::Delete(B)],
-        },
-        Command::Flush,
-        Command::FlushSpan { start: B, end: None },
-        Command::Rename {
+        }),
+        Command::Key(KeyCommand::Flush),
+        Command::Key(KeyCommand::FlushSpan { start: B, end: None }),
+        Command::Key(KeyCommand::Rename {
             key,
             to,
             absent: false,
-        },
-        Command::Copy {
+        }),
+        Command::Key(KeyCommand::Copy {
             key,
             to,
             replace: true,
-        },
-        Command::SetBit {
+        }),
+        Command::String(StringCommand::SetBit {
             key,
             offset: 1,
             bit: true,
             bytes_max,
-        },
-        Command::Combine {
+        }),
+        Command::String(StringCommand::Combine {
             operation: BitOperation::Or,
             to,
             keys: vec![A],
-        },
+        }),
     ];
     for command in commands {
         filled().compare(1000, &command);
@@ -201,14 +206,17 @@ fn every_command_is_prefetched() {
 
 #[test]
 fn a_set_reads_only_the_head_of_the_old_value() {
-    for command in [Command::Put { key: A, value: ONE }, set(A, Lifetime::Keep, false)] {
+    for command in [
+        Command::String(StringCommand::Put { key: A, value: ONE }),
+        set(A, Lifetime::Keep, false),
+    ] {
         assert!(!filled().compare(1000, &command)[&b"\x10a"[..]]);
     }
 }
 
 #[test]
 fn steps_and_kept_answers_are_prefetched() {
-    let take = Command::Take { key: B }.encode();
+    let take = StringCommand::Take { key: B }.encode();
     let scan = Scan {
         start: Slice(b"c"),
         examine: 5,
@@ -239,9 +247,9 @@ fn steps_and_kept_answers_are_prefetched() {
 fn purges_and_recounts_are_prefetched() {
     let (mut rows, count) = (
         filled(),
-        Command::Batch {
+        Command::String(StringCommand::Batch {
             operations: Vec::new(),
-        },
+        }),
     );
     assert_eq!(rows.compare(1000, &count).len(), 1);
     assert_eq!(rows.compare(2000, &count).len(), 3);

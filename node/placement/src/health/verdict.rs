@@ -52,12 +52,12 @@ pub struct Verdict {
 pub struct Counts {
     pub total: u64,
     pub no_leader: u64,
-    pub(crate) no_majority: u64,
+    pub no_majority: u64,
     pub short: u64,
-    pub(crate) at_risk: u64,
-    pub(crate) lagging: u64,
-    pub(crate) frozen: u64,
-    pub(crate) wrong_clock: u64,
+    pub at_risk: u64,
+    pub lagging: u64,
+    pub frozen: u64,
+    pub wrong_clock: u64,
     pub unknown: u64,
 }
 

@@ -1,12 +1,20 @@
 //! The commands on single bits of values. Writes are commands of the range's log; reads fetch the value, and `bits.rs` looks at it.
 
-use super::call::{Call, Outcome, SYNTAX};
-use super::string::slices;
+use super::call::{Call, Handler, Outcome, SYNTAX, commands};
 use crate::limits::COMBINED_MAX;
 use crate::protocol::bits::Bits;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::Shape;
-use flotilla_kv::{BitOperation, Command, Query, Slice, number};
+use flotilla_kv::{BitOperation, Query, Slice, StringCommand, number};
+
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "bitcount" -2 [readonly] (1 1 1) bitmap "Count the ones in a value." => bitcount;
+    "bitop" -4 [write denyoom] (2 -1 1) bitmap "Combine values of one tag bit by bit." => bitop;
+    "bitpos" -3 [readonly] (1 1 1) bitmap "Find the first one or zero in a value." => bitpos;
+    "getbit" 3 [readonly fast] (1 1 1) bitmap "Read a bit of a value." => getbit;
+    "setbit" 4 [write denyoom] (1 1 1) bitmap "Set or clear a bit of a value." => setbit;
+};
 
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 /// Redis has no longer values.
@@ -17,7 +25,7 @@ fn offset(call: &Call<'_>) -> Result<i64, Refused> {
     offset.ok_or(BAD_OFFSET.into())
 }
 
-pub(crate) fn getbit(call: &mut Call<'_>) -> Outcome {
+fn getbit(call: &mut Call<'_>) -> Outcome {
     let (key, offset) = (Slice(call.argument(1)), offset(call)?);
     let at = offset / 8;
     let query = Query::Range {
@@ -25,21 +33,19 @@ pub(crate) fn getbit(call: &mut Call<'_>) -> Outcome {
         start: at,
         end: at,
     };
-    call.read(key.0, &query, Shape::Bit((offset % 8) as u8))
+    call.read(&query, Shape::Bit((offset % 8) as u8))
 }
 
-pub(crate) fn setbit(call: &mut Call<'_>) -> Outcome {
+fn setbit(call: &mut Call<'_>) -> Outcome {
     let (key, offset) = (Slice(call.argument(1)), offset(call)?.cast_unsigned());
     let bit = match call.argument(3) {
         b"0" => false,
         b"1" => true,
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
-    call.demand_new_nodes()?;
     let bytes_max = call.node.options.value_bytes_max as u64;
     call.write(
-        key.0,
-        &Command::SetBit {
+        StringCommand::SetBit {
             key,
             offset,
             bit,
@@ -49,7 +55,7 @@ pub(crate) fn setbit(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-pub(crate) fn bitop(call: &mut Call<'_>) -> Outcome {
+fn bitop(call: &mut Call<'_>) -> Outcome {
     let operations = [
         ("and", BitOperation::And),
         ("or", BitOperation::Or),
@@ -67,9 +73,8 @@ pub(crate) fn bitop(call: &mut Call<'_>) -> Outcome {
     if places.len() > COMBINED_MAX {
         return Err(format!("ERR BITOP takes up to {COMBINED_MAX} source keys").into());
     }
-    call.demand_new_nodes()?;
-    let keys = slices(call, &places);
-    call.write_several(to.0, &Command::Combine { operation, to, keys }, Shape::Plain)
+    let keys = call.slices(&places);
+    call.write(StringCommand::Combine { operation, to, keys }, Shape::Plain)
 }
 
 /// What the arguments from this one on say. Where several are wrong, the error is the one that Redis finds first.
@@ -92,13 +97,13 @@ fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
     }
 }
 
-pub(crate) fn bitcount(call: &mut Call<'_>) -> Outcome {
+fn bitcount(call: &mut Call<'_>) -> Outcome {
     let part = bits_from(call, 2);
     let key = Slice(call.argument(1));
-    call.read(key.0, &Query::Get { key }, Shape::BitCount(part))
+    call.read(&Query::Get { key }, Shape::BitCount(part))
 }
 
-pub(crate) fn bitpos(call: &mut Call<'_>) -> Outcome {
+fn bitpos(call: &mut Call<'_>) -> Outcome {
     let wanted = match call.integer(2)? {
         0 => false,
         1 => true,
@@ -106,5 +111,5 @@ pub(crate) fn bitpos(call: &mut Call<'_>) -> Outcome {
     };
     let key = Slice(call.argument(1));
     let part = bits_from(call, 3);
-    call.read(key.0, &Query::Get { key }, Shape::BitPosition(wanted, part))
+    call.read(&Query::Get { key }, Shape::BitPosition(wanted, part))
 }

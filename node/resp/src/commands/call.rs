@@ -2,17 +2,17 @@
 
 use super::help::HELP;
 use crate::fanout::gather::{Gather, Join, Watch};
-use crate::fanout::part::{Keys, Part};
-use crate::limits::{EXEC_BYTES, PAYLOAD_BYTES_MAX};
+use crate::fanout::part::{Keys, Part, answer_bytes};
+use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::node::{Client, Node};
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::shape::Shape;
 use crate::protocol::spec::{Spec, takes};
 use bytes::{Bytes, BytesMut};
-use flotilla_kv::command::key_in;
-use flotilla_kv::feature_level::EXEC_LEVEL;
-use flotilla_kv::{Command, Query, number, tag};
+use flotilla_kv::feature_level::BASE_LEVEL;
+use flotilla_kv::info::{self, CommandInfo, NamedKeys};
+use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_service::{Kind, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
@@ -32,6 +32,34 @@ pub(crate) struct Handler {
     pub(crate) spec: Spec,
     pub(crate) run: fn(&mut Call<'_>) -> Outcome,
 }
+
+/// Declares a list of [`Handler`]s, with one row for each command:
+///
+/// ```text
+/// "name" arity [flags] (first_key last_key key_step) group "Summary." => function, { "subcommand" arity };
+/// ```
+///
+/// The columns are the fields of [`Spec`], and the subcommands are optional. The rows are the only source for
+/// arity errors, for the replies of `COMMAND`, and for the list of commands in the manual.
+macro_rules! commands {
+    ($($name:literal $arity:literal [$($flag:ident)*] ($first:literal $last:literal $step:literal) $group:ident
+        $summary:literal => $run:path $(, { $($sub:literal $sub_arity:literal)* })?;)*) => {
+        &[$($crate::commands::call::Handler {
+            spec: $crate::protocol::spec::Spec {
+                name: $name,
+                arity: $arity,
+                flags: &[$(stringify!($flag)),*],
+                keys: ($first, $last, $step),
+                group: stringify!($group),
+                summary: $summary,
+                subcommands: &[$($(($sub, $sub_arity)),*)?],
+            },
+            run: $run,
+        }),*]
+    };
+}
+
+pub(crate) use commands;
 
 /// What a command's function returns: None if it has written its reply.
 pub(crate) type Outcome = Result<Option<Work>, Refused>;
@@ -84,79 +112,80 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// A write to one key.
-    pub(crate) fn write(&self, key: &[u8], command: &Command<'_>, shape: Shape) -> Outcome {
-        let part = self.part(key, Keys::one(key), Kind::Write, command.encode())?;
-        Ok(Some(Work::One(part, shape)))
+    /// Sends one write, and replies with its answer in the given `shape`.
+    pub(crate) fn write<'c>(&self, command: impl Into<Command<'c>>, shape: Shape) -> Outcome {
+        Ok(Some(Work::One(self.write_part(command)?, shape)))
     }
 
-    /// A write to several keys of the group that holds this one.
-    pub(crate) fn write_several(&self, key: &[u8], command: &Command<'_>, shape: Shape) -> Outcome {
-        let part = self.part(key, Keys::Several, Kind::Write, command.encode())?;
-        Ok(Some(Work::One(part, shape)))
+    /// Sends one read, and replies with its answer in the given `shape`.
+    pub(crate) fn read(&self, query: &Query<'_>, shape: Shape) -> Outcome {
+        Ok(Some(Work::One(self.read_part(query)?, shape)))
     }
 
-    /// A read of one key.
-    pub(crate) fn read(&self, key: &[u8], query: &Query<'_>, shape: Shape) -> Outcome {
-        let part = self.part(key, Keys::one(key), Kind::Read, query.encode())?;
-        Ok(Some(Work::One(part, shape)))
+    /// Returns the request for a write that names at least one key.
+    pub(crate) fn write_part<'c>(&self, command: impl Into<Command<'c>>) -> Result<Part, Refused> {
+        let command = command.into();
+        self.described_part(command.info(), Kind::Write, command.encode())
     }
 
-    /// A request routed by a key.
-    pub(crate) fn part(&self, key: &[u8], keys: Keys, kind: Kind, payload: Bytes) -> Result<Part, Refused> {
-        if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(format!("ERR the command is longer than {PAYLOAD_BYTES_MAX} bytes").into());
+    /// Returns the request for a read that names at least one key.
+    pub(crate) fn read_part(&self, query: &Query<'_>) -> Result<Part, Refused> {
+        self.described_part(query.info(), Kind::Read, query.encode())
+    }
+
+    /// Derives the routing, the ordering, the room for the reply and the version check from `info`.
+    fn described_part(&self, info: CommandInfo<'_, '_>, kind: Kind, payload: Bytes) -> Result<Part, Refused> {
+        if info.level > BASE_LEVEL && !self.node.service.allows(info.level) {
+            let name = self.spec.name.to_uppercase();
+            let error = format!(
+                "ERR {name} needs all nodes to have this version or a newer one: nothing was changed"
+            );
+            return Err(error.into());
         }
-        let group = self.node.service.group_of(key);
-        let target = Target::Key(key_in(&payload, key));
+        let key = info.keys.routing_key().expect("the command names a key");
+        let keys = match info.keys {
+            info::Keys::Named(NamedKeys::One(..) | NamedKeys::List([_], _)) => Keys::one(key),
+            _ => Keys::Several,
+        };
         Ok(Part {
-            group,
-            target,
-            kind,
-            payload,
-            answer_bytes: self.answer_bytes(),
+            answer_bytes: answer_bytes(info.answer, self.node.options.value_bytes_max),
             keys,
+            ..self.encoded_part(key, kind, payload)?
         })
     }
 
-    /// What one range may answer to this command, if it is not short.
-    fn answer_bytes(&self) -> usize {
-        match self.spec.name {
-            "bitcount" | "bitpos" | "get" | "getdel" | "getex" | "getrange" | "getset" | "memory"
-            | "substr" => self.node.options.value_bytes_max,
-            "set"
-                if self
-                    .arguments
-                    .iter()
-                    .skip(3)
-                    .any(|one| one.eq_ignore_ascii_case(b"get")) =>
-            {
-                self.node.options.value_bytes_max
-            }
-            "exec" => EXEC_BYTES,
-            _ => 0,
+    /// Returns a request that is routed by `key`, is ordered against all keys of its range, and reserves no room
+    /// for its reply.
+    pub(crate) fn encoded_part(&self, key: &[u8], kind: Kind, payload: Bytes) -> Result<Part, Refused> {
+        if payload.len() > PAYLOAD_BYTES_MAX {
+            return Err(format!("ERR the command is longer than {PAYLOAD_BYTES_MAX} bytes").into());
         }
+        Ok(Part {
+            group: self.node.service.group_of(key),
+            target: Target::Key(key_in(&payload, key)),
+            kind,
+            payload,
+            answer_bytes: 0,
+            keys: Keys::Several,
+        })
     }
 
-    /// A command over keys of several groups: one part for each, in the order of the groups.
+    /// Sends one request to each group that serves some of the arguments, and combines the answers with `join`.
+    /// `part` makes the request for the keys of one group.
     pub(crate) fn for_each_group(
         &self,
-        groups: &BTreeMap<GroupId, Vec<usize>>,
-        kind: Kind,
-        encode: impl Fn(&[usize]) -> Bytes,
+        part: impl Fn(Vec<Slice<'a>>) -> Result<Part, Refused>,
         join: Join,
     ) -> Outcome {
-        let parts = groups.values().map(|places| {
-            let first = self.argument(places[0]);
-            let keys = if places.len() == 1 {
-                Keys::one(first)
-            } else {
-                Keys::Several
-            };
-            self.part(first, keys, kind, encode(places))
-        });
+        let groups = self.keys_by_group();
+        let parts = groups.values().map(|places| part(self.slices(places)));
         let parts = parts.collect::<Result<_, _>>()?;
         Ok(Some(Work::Many(parts, Gather::new(join))))
+    }
+
+    /// Returns the arguments at the given positions.
+    pub(crate) fn slices(&self, places: &[usize]) -> Vec<Slice<'a>> {
+        places.iter().map(|at| Slice(self.argument(*at))).collect()
     }
 
     /// The positions of the keys from the first argument on, by the group that serves them.
@@ -210,18 +239,6 @@ impl<'a> Call<'a> {
             true => Err(NO_DATABASE.into()),
             false => Ok(()),
         }
-    }
-
-    /// Refuses what older nodes do not know, while there are some.
-    pub(crate) fn demand_new_nodes(&self) -> Result<(), Refused> {
-        if self.node.service.allows(EXEC_LEVEL) {
-            return Ok(());
-        }
-        let name = self.spec.name.to_uppercase();
-        Err(
-            format!("ERR {name} needs all nodes to have this version or a newer one: nothing was changed")
-                .into(),
-        )
     }
 
     /// The reply to HELP.

@@ -1,13 +1,30 @@
 //! The commands about the connection itself: greeting, authentication, names, leaving.
 
-use super::call::{Call, Database, Outcome, Replies, SYNTAX, wrong_arity};
+use super::call::{Call, Database, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::node::{COMPATIBLE_VERSION, Client};
 use crate::protocol::reply::{Protocol, Refused};
 use flotilla_kv::number;
 use std::sync::{Arc, PoisonError};
 
-pub(crate) fn ping(call: &mut Call<'_>) -> Outcome {
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "auth" -2 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Authenticate." => auth;
+    "client" -2 [] (0 0 0) connection "Ask and tell about connections." => client, {
+        "getname" 2 "help" 2 "id" 2 "info" 2 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
+    };
+    "echo" 2 [loading stale fast] (0 0 0) connection "Reply with the argument." => echo;
+    "hello" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Choose the version of the protocol."
+        => hello;
+    "ping" -1 [fast] (0 0 0) connection "Reply with PONG or the argument." => ping;
+    "quit" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Close the connection."
+        => quit;
+    "reset" 1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Begin anew on this connection."
+        => reset;
+    "select" 2 [loading stale fast] (0 0 0) connection "Choose the database; there is only 0." => select;
+};
+
+fn ping(call: &mut Call<'_>) -> Outcome {
     match call.arguments.len() {
         1 => call.reply().simple("PONG"),
         2 => return echo(call),
@@ -16,19 +33,19 @@ pub(crate) fn ping(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn echo(call: &mut Call<'_>) -> Outcome {
+fn echo(call: &mut Call<'_>) -> Outcome {
     let text = call.argument(1);
     call.reply().bulk(text);
     Ok(None)
 }
 
-pub(crate) fn quit(call: &mut Call<'_>) -> Outcome {
+fn quit(call: &mut Call<'_>) -> Outcome {
     call.session.closing = true;
     call.reply().ok();
     Ok(None)
 }
 
-pub(crate) fn reset(call: &mut Call<'_>) -> Outcome {
+fn reset(call: &mut Call<'_>) -> Outcome {
     call.session.protocol = Protocol::Two;
     call.session.authenticated = call.node.options.password.is_none();
     call.session.replies = Replies::On;
@@ -39,7 +56,7 @@ pub(crate) fn reset(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn select(call: &mut Call<'_>) -> Outcome {
+fn select(call: &mut Call<'_>) -> Outcome {
     let chosen = call.demand_database(1);
     if call.integer(1).is_ok() {
         call.session.database = if chosen.is_ok() {
@@ -53,7 +70,7 @@ pub(crate) fn select(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn auth(call: &mut Call<'_>) -> Outcome {
+fn auth(call: &mut Call<'_>) -> Outcome {
     match call.arguments.len() {
         2 if call.node.options.password.is_none() => {
             return Err(NO_PASSWORD_CONFIGURED.into());
@@ -91,7 +108,7 @@ fn equal(secret: &[u8], given: &[u8]) -> bool {
     secret.len() == given.len() && difference == 0
 }
 
-pub(crate) fn hello(call: &mut Call<'_>) -> Outcome {
+fn hello(call: &mut Call<'_>) -> Outcome {
     let protocol = match call.arguments.len() {
         1 => call.session.protocol,
         _ => match number::parse(call.argument(1)) {
@@ -165,7 +182,7 @@ fn write_greeting(call: &mut Call<'_>) {
     reply.array(0);
 }
 
-pub(crate) fn client(call: &mut Call<'_>) -> Outcome {
+fn client(call: &mut Call<'_>) -> Outcome {
     match call.subcommand()? {
         "id" => {
             let id = call.session.client.id.cast_signed();

@@ -1,7 +1,7 @@
 //! The commands on keys of any type: existence, deadlines, walking.
 
-use super::call::{Call, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string};
-use super::string::{read_many, slices};
+use super::call::{Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, commands};
+use super::string::read_many;
 use crate::fanout::cursors::ScanStep;
 use crate::fanout::draw::Draw;
 use crate::fanout::gather::{Gather, Join, Walk};
@@ -11,39 +11,60 @@ use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use bytes::Bytes;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
-use flotilla_kv::{Command, ExpireCondition, Lifetime, Query, Slice};
-use flotilla_service::Kind;
+use flotilla_kv::{ExpireCondition, KeyCommand, Lifetime, Query, Slice};
 
-pub(crate) fn del(call: &mut Call<'_>) -> Outcome {
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "copy" -3 [write denyoom] (1 2 1) generic "Give a key of the same tag the same value and deadline." => copy;
+    "del" -2 [write] (1 -1 1) generic "Remove keys." => del;
+    "exists" -2 [readonly fast] (1 -1 1) generic "Count which of these keys exist." => exists;
+    "expire" -3 [write fast] (1 1 1) generic "Set a time to live in seconds." => expire;
+    "expireat" -3 [write fast] (1 1 1) generic "Set a deadline in seconds since 1970." => expireat;
+    "expiretime" 2 [readonly fast] (1 1 1) generic "The deadline in seconds since 1970." => expiretime;
+    "flotilla.scan" -3 [readonly] (0 0 0) flotilla "Keys in order, with values if asked for, over all ranges." => walk;
+    "keys" 2 [readonly] (0 0 0) generic "All keys that match a pattern." => keys;
+    "memory" -2 [] (2 2 1) server "The bytes that a key takes." => memory, { "help" 2 "usage" -3 };
+    "object" -2 [] (2 2 1) generic "How a value is stored." => object, {
+        "encoding" 3 "freq" 3 "help" 2 "idletime" 3 "refcount" 3
+    };
+    "persist" 2 [write fast] (1 1 1) generic "Remove the deadline." => persist;
+    "pexpire" -3 [write fast] (1 1 1) generic "Set a time to live in milliseconds." => pexpire;
+    "pexpireat" -3 [write fast] (1 1 1) generic "Set a deadline in milliseconds since 1970." => pexpireat;
+    "pexpiretime" 2 [readonly fast] (1 1 1) generic "The deadline in milliseconds since 1970." => pexpiretime;
+    "pttl" 2 [readonly fast] (1 1 1) generic "The time to live in milliseconds." => pttl;
+    "randomkey" 1 [readonly] (0 0 0) generic "Some key." => randomkey;
+    "rename" 3 [write] (1 2 1) generic "Give a key of the same tag its value and deadline." => rename;
+    "renamenx" 3 [write fast] (1 2 1) generic "Rename if the new key does not exist." => renamenx;
+    "scan" -2 [readonly] (0 0 0) generic "Walk over the keys." => scan;
+    "touch" -2 [readonly fast] (1 -1 1) generic "Count which of these keys exist." => exists;
+    "ttl" 2 [readonly fast] (1 1 1) generic "The time to live in seconds." => ttl;
+    "type" 2 [readonly fast] (1 1 1) generic "The type of a value." => type_of;
+    "unlink" -2 [write fast] (1 -1 1) generic "Remove keys." => del;
+};
+
+fn del(call: &mut Call<'_>) -> Outcome {
     if call.arguments.len() == 2 {
         let key = Slice(call.argument(1));
-        return call.write(key.0, &Command::Delete { keys: vec![key] }, Shape::Plain);
+        return call.write(KeyCommand::Delete { keys: vec![key] }, Shape::Plain);
     }
-    let groups = call.keys_by_group();
-    let encode = |places: &[usize]| {
-        Command::Delete {
-            keys: slices(call, places),
-        }
-        .encode()
-    };
-    call.for_each_group(&groups, Kind::Write, encode, Join::Sum(0))
+    call.for_each_group(|keys| call.write_part(KeyCommand::Delete { keys }), Join::Sum(0))
 }
 
-pub(crate) fn rename(call: &mut Call<'_>) -> Outcome {
+fn rename(call: &mut Call<'_>) -> Outcome {
     rename_to(call, false, Shape::ExistingOk)
 }
 
-pub(crate) fn renamenx(call: &mut Call<'_>) -> Outcome {
+fn renamenx(call: &mut Call<'_>) -> Outcome {
     rename_to(call, true, Shape::Existing)
 }
 
 fn rename_to(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
     call.demand_together(call.argument(1), &call.spec.name.to_uppercase())?;
     let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
-    call.write_several(key.0, &Command::Rename { key, to, absent }, shape)
+    call.write(KeyCommand::Rename { key, to, absent }, shape)
 }
 
-pub(crate) fn copy(call: &mut Call<'_>) -> Outcome {
+fn copy(call: &mut Call<'_>) -> Outcome {
     let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
     let (mut replace, mut at) = (false, 3);
     while at < call.arguments.len() {
@@ -61,31 +82,23 @@ pub(crate) fn copy(call: &mut Call<'_>) -> Outcome {
         return Err("ERR source and destination objects are the same".into());
     }
     call.demand_together(key.0, "COPY")?;
-    call.demand_new_nodes()?;
-    call.write_several(key.0, &Command::Copy { key, to, replace }, Shape::Plain)
+    call.write(KeyCommand::Copy { key, to, replace }, Shape::Plain)
 }
 
-pub(crate) fn exists(call: &mut Call<'_>) -> Outcome {
+fn exists(call: &mut Call<'_>) -> Outcome {
     if call.arguments.len() > LOOKED_KEYS_MAX {
         return read_many(call, false);
     }
-    let groups = call.keys_by_group();
-    let encode = |places: &[usize]| {
-        Query::Exists {
-            keys: slices(call, places),
-        }
-        .encode()
-    };
-    call.for_each_group(&groups, Kind::Read, encode, Join::Sum(0))
+    call.for_each_group(|keys| call.read_part(&Query::Exists { keys }), Join::Sum(0))
 }
 
-pub(crate) fn type_of(call: &mut Call<'_>) -> Outcome {
+fn type_of(call: &mut Call<'_>) -> Outcome {
     let key = Slice(call.argument(1));
-    call.read(key.0, &Query::Exists { keys: vec![key] }, Shape::TypeName)
+    call.read(&Query::Exists { keys: vec![key] }, Shape::TypeName)
 }
 
 /// Values are kept as they came, whatever they say: what Redis calls raw.
-pub(crate) fn object(call: &mut Call<'_>) -> Outcome {
+fn object(call: &mut Call<'_>) -> Outcome {
     let shape = match call.subcommand()? {
         "help" => {
             call.help();
@@ -98,13 +111,13 @@ pub(crate) fn object(call: &mut Call<'_>) -> Outcome {
         other => unreachable!("{other} is in the table"),
     };
     let key = Slice(call.argument(2));
-    call.read(key.0, &Query::Exists { keys: vec![key] }, shape)
+    call.read(&Query::Exists { keys: vec![key] }, shape)
 }
 
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
     switching between policies at runtime LRU and LFU data will take some time to adjust.";
 
-pub(crate) fn memory(call: &mut Call<'_>) -> Outcome {
+fn memory(call: &mut Call<'_>) -> Outcome {
     if call.subcommand()? == "help" {
         call.help();
         return Ok(None);
@@ -116,27 +129,27 @@ pub(crate) fn memory(call: &mut Call<'_>) -> Outcome {
         }
     }
     let key = Slice(call.argument(2));
-    call.read(key.0, &Query::Get { key }, Shape::Size(key.0.len()))
+    call.read(&Query::Get { key }, Shape::Size(key.0.len()))
 }
 
-pub(crate) fn randomkey(call: &mut Call<'_>) -> Outcome {
+fn randomkey(call: &mut Call<'_>) -> Outcome {
     let (draw, part) = Draw::new(&*call.node.service);
     Ok(Some(Work::Many(vec![part], Gather::new(Join::Draw(draw)))))
 }
 
-pub(crate) fn expire(call: &mut Call<'_>) -> Outcome {
+fn expire(call: &mut Call<'_>) -> Outcome {
     set_deadline(call, Unit::Seconds, Lifetime::After)
 }
 
-pub(crate) fn pexpire(call: &mut Call<'_>) -> Outcome {
+fn pexpire(call: &mut Call<'_>) -> Outcome {
     set_deadline(call, Unit::Milliseconds, Lifetime::After)
 }
 
-pub(crate) fn expireat(call: &mut Call<'_>) -> Outcome {
+fn expireat(call: &mut Call<'_>) -> Outcome {
     set_deadline(call, Unit::Seconds, Lifetime::Until)
 }
 
-pub(crate) fn pexpireat(call: &mut Call<'_>) -> Outcome {
+fn pexpireat(call: &mut Call<'_>) -> Outcome {
     set_deadline(call, Unit::Milliseconds, Lifetime::Until)
 }
 
@@ -147,13 +160,13 @@ fn set_deadline(call: &Call<'_>, unit: Unit, lifetime: fn(i64) -> Lifetime) -> O
     let amount = amount
         .checked_mul(factor)
         .ok_or_else(|| invalid_expire(call.spec))?;
-    let key = call.argument(1);
-    let command = Command::Expire {
-        key: Slice(key),
+    let key = Slice(call.argument(1));
+    let command = KeyCommand::Expire {
+        key,
         lifetime: lifetime(amount),
         condition,
     };
-    call.write(key, &command, Shape::Plain)
+    call.write(command, Shape::Plain)
 }
 
 fn expire_condition(call: &Call<'_>) -> Result<ExpireCondition, Refused> {
@@ -179,38 +192,38 @@ fn expire_condition(call: &Call<'_>) -> Result<ExpireCondition, Refused> {
     Ok(condition)
 }
 
-pub(crate) fn persist(call: &mut Call<'_>) -> Outcome {
-    let key = call.argument(1);
-    let command = Command::Expire {
-        key: Slice(key),
+fn persist(call: &mut Call<'_>) -> Outcome {
+    let key = Slice(call.argument(1));
+    let command = KeyCommand::Expire {
+        key,
         lifetime: Lifetime::Forever,
         condition: ExpireCondition::default(),
     };
-    call.write(key, &command, Shape::Plain)
+    call.write(command, Shape::Plain)
 }
 
-pub(crate) fn ttl(call: &mut Call<'_>) -> Outcome {
+fn ttl(call: &mut Call<'_>) -> Outcome {
     ask_deadline(call, Shape::Remaining(Unit::Seconds))
 }
 
-pub(crate) fn pttl(call: &mut Call<'_>) -> Outcome {
+fn pttl(call: &mut Call<'_>) -> Outcome {
     ask_deadline(call, Shape::Remaining(Unit::Milliseconds))
 }
 
-pub(crate) fn expiretime(call: &mut Call<'_>) -> Outcome {
+fn expiretime(call: &mut Call<'_>) -> Outcome {
     ask_deadline(call, Shape::Deadline(Unit::Seconds))
 }
 
-pub(crate) fn pexpiretime(call: &mut Call<'_>) -> Outcome {
+fn pexpiretime(call: &mut Call<'_>) -> Outcome {
     ask_deadline(call, Shape::Deadline(Unit::Milliseconds))
 }
 
 fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
-    let key = call.argument(1);
-    call.read(key, &Query::Expiry { key: Slice(key) }, shape)
+    let key = Slice(call.argument(1));
+    call.read(&Query::Expiry { key }, shape)
 }
 
-pub(crate) fn keys(call: &mut Call<'_>) -> Outcome {
+fn keys(call: &mut Call<'_>) -> Outcome {
     let pattern = Bytes::copy_from_slice(call.argument(1));
     let ranges = call.node.service.ranges();
     let parts = ranges
@@ -227,7 +240,7 @@ pub(crate) fn keys(call: &mut Call<'_>) -> Outcome {
     )))
 }
 
-pub(crate) fn scan(call: &mut Call<'_>) -> Outcome {
+fn scan(call: &mut Call<'_>) -> Outcome {
     let cursor = std::str::from_utf8(call.argument(1))
         .ok()
         .and_then(|text| text.parse::<u64>().ok());
@@ -275,7 +288,7 @@ fn empty_scan(call: &mut Call<'_>) -> Outcome {
 }
 
 /// `FLOTILLA.SCAN start end [LIMIT n] [VALUES]`: keys in order over all ranges; an empty end is the end of the key space.
-pub(crate) fn walk(call: &mut Call<'_>) -> Outcome {
+fn walk(call: &mut Call<'_>) -> Outcome {
     let (start, end) = (call.argument(1), call.argument(2));
     let (mut limit, mut values, mut at) = (WALK_KEYS_DEFAULT, false, 3);
     while at < call.arguments.len() {

@@ -1,6 +1,6 @@
 //! The commands about the node and its data as a whole.
 
-use super::call::{Call, Outcome, SYNTAX, Work};
+use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use crate::fanout::counts::{Count, Info};
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
@@ -13,7 +13,19 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub(crate) fn dbsize(call: &mut Call<'_>) -> Outcome {
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "config" -2 [] (0 0 0) server "Read the configuration." => config, {
+        "get" -3 "help" 2 "set" -4
+    };
+    "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys." => dbsize;
+    "flushall" -1 [write] (0 0 0) server "Remove all keys, if the node allows it." => flush;
+    "flushdb" -1 [write] (0 0 0) server "Remove all keys, if the node allows it." => flush;
+    "info" -1 [loading stale] (0 0 0) server "Facts about this node." => info;
+    "time" 1 [loading stale fast] (0 0 0) server "This node's clock." => time;
+};
+
+fn dbsize(call: &mut Call<'_>) -> Outcome {
     let ranges = call.node.service.ranges();
     let parts = ranges.iter().map(count_part).collect();
     Ok(Some(Work::Many(
@@ -22,7 +34,7 @@ pub(crate) fn dbsize(call: &mut Call<'_>) -> Outcome {
     )))
 }
 
-pub(crate) fn flush(call: &mut Call<'_>) -> Outcome {
+fn flush(call: &mut Call<'_>) -> Outcome {
     match call.arguments.len() {
         1 => {}
         2 if call.is(1, "sync") || call.is(1, "async") => {}
@@ -43,7 +55,7 @@ pub(crate) fn flush(call: &mut Call<'_>) -> Outcome {
     Ok(Some(Work::Many(parts, Gather::new(Join::Flush(flush)))))
 }
 
-pub(crate) fn info(call: &mut Call<'_>) -> Outcome {
+fn info(call: &mut Call<'_>) -> Outcome {
     let wanted = |section: &str| {
         let names = ["all", "everything", "default", section];
         call.arguments.len() == 1
@@ -151,7 +163,7 @@ fn stats(call: &Call<'_>) -> String {
         .collect()
 }
 
-pub(crate) fn time(call: &mut Call<'_>) -> Outcome {
+fn time(call: &mut Call<'_>) -> Outcome {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut reply = call.reply();
     reply.array(2);
@@ -160,7 +172,7 @@ pub(crate) fn time(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn config(call: &mut Call<'_>) -> Outcome {
+fn config(call: &mut Call<'_>) -> Outcome {
     let subcommand = call.subcommand()?;
     let settings = settings(call);
     match subcommand {

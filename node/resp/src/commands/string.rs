@@ -1,25 +1,49 @@
 //! The commands on string values: arguments to state machine commands and queries.
 
-use super::call::{Call, Outcome, SYNTAX, Work, wrong_arity};
+use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands, wrong_arity};
 use crate::fanout::gather::{Gather, Join};
-use crate::fanout::part::Keys;
 use crate::fanout::reading::Reading;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
-use flotilla_kv::{Command, Condition, Lifetime, Query, Slice};
+use flotilla_kv::{Condition, Lifetime, Query, Slice, StringCommand};
 use flotilla_service::Kind;
 
-pub(crate) fn get(call: &mut Call<'_>) -> Outcome {
-    let key = call.argument(1);
-    call.read(key, &Query::Get { key: Slice(key) }, Shape::Plain)
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "append" 3 [write denyoom fast] (1 1 1) string "Append to a value." => append;
+    "decr" 2 [write denyoom fast] (1 1 1) string "Subtract one from an integer." => decr;
+    "decrby" 3 [write denyoom fast] (1 1 1) string "Subtract from an integer." => decrby;
+    "get" 2 [readonly fast] (1 1 1) string "Read a value." => get;
+    "getdel" 2 [write fast] (1 1 1) string "Read a value and remove the key." => getdel;
+    "getex" -2 [write fast] (1 1 1) string "Read a value and change its time to live." => getex;
+    "getrange" 4 [readonly] (1 1 1) string "Read part of a value." => getrange;
+    "getset" 3 [write denyoom fast] (1 1 1) string "Write a value and reply with the old one." => getset;
+    "incr" 2 [write denyoom fast] (1 1 1) string "Add one to an integer." => incr;
+    "incrby" 3 [write denyoom fast] (1 1 1) string "Add to an integer." => incrby;
+    "incrbyfloat" 3 [write denyoom fast] (1 1 1) string "Add to a number with a fraction." => incrbyfloat;
+    "mget" -2 [readonly fast] (1 -1 1) string "Read several values." => mget;
+    "mset" -3 [write denyoom] (1 -1 2) string "Write several values of one tag at once." => mset;
+    "msetnx" -3 [write denyoom] (1 -1 2) string "Write several values of one tag if none of the keys exists."
+        => msetnx;
+    "psetex" 4 [write denyoom] (1 1 1) string "Write a value that lives for so many milliseconds." => psetex;
+    "set" -3 [write denyoom] (1 1 1) string "Write a value." => set;
+    "setex" 4 [write denyoom] (1 1 1) string "Write a value that lives for so many seconds." => setex;
+    "setnx" 3 [write denyoom fast] (1 1 1) string "Write a value if the key does not exist." => setnx;
+    "setrange" 4 [write denyoom] (1 1 1) string "Overwrite part of a value." => setrange;
+    "strlen" 2 [readonly fast] (1 1 1) string "The length of a value." => strlen;
+    "substr" 4 [readonly] (1 1 1) string "Read part of a value (old name of GETRANGE)." => getrange;
+};
+
+fn get(call: &mut Call<'_>) -> Outcome {
+    let key = Slice(call.argument(1));
+    call.read(&Query::Get { key }, Shape::Plain)
 }
 
-pub(crate) fn set(call: &mut Call<'_>) -> Outcome {
+fn set(call: &mut Call<'_>) -> Outcome {
     let (key, value) = (call.argument(1), call.argument(2));
     if call.arguments.len() == 3 {
         return call.write(
-            key,
-            &Command::Put {
+            StringCommand::Put {
                 key: Slice(key),
                 value: Slice(value),
             },
@@ -31,68 +55,64 @@ pub(crate) fn set(call: &mut Call<'_>) -> Outcome {
     set_with(call, value, options.condition, lifetime, options.get)
 }
 
-pub(crate) fn setnx(call: &mut Call<'_>) -> Outcome {
+fn setnx(call: &mut Call<'_>) -> Outcome {
     let (key, value) = (Slice(call.argument(1)), Slice(call.argument(2)));
     let condition = Condition::Absent;
-    let command = Command::Set {
+    let command = StringCommand::Set {
         key,
         value,
         condition,
         lifetime: Lifetime::Forever,
         get: false,
     };
-    call.write(key.0, &command, Shape::Flag)
+    call.write(command, Shape::Flag)
 }
 
-pub(crate) fn setex(call: &mut Call<'_>) -> Outcome {
+fn setex(call: &mut Call<'_>) -> Outcome {
     let lifetime = positive_lifetime(call, 2, Unit::Seconds, false)?;
     set_with(call, call.argument(3), Condition::Always, lifetime, false)
 }
 
-pub(crate) fn psetex(call: &mut Call<'_>) -> Outcome {
+fn psetex(call: &mut Call<'_>) -> Outcome {
     let lifetime = positive_lifetime(call, 2, Unit::Milliseconds, false)?;
     set_with(call, call.argument(3), Condition::Always, lifetime, false)
 }
 
-pub(crate) fn getset(call: &mut Call<'_>) -> Outcome {
+fn getset(call: &mut Call<'_>) -> Outcome {
     set_with(call, call.argument(2), Condition::Always, Lifetime::Forever, true)
 }
 
 fn set_with(call: &Call<'_>, value: &[u8], condition: Condition, lifetime: Lifetime, get: bool) -> Outcome {
-    let key = call.argument(1);
-    let command = Command::Set {
-        key: Slice(key),
+    let key = Slice(call.argument(1));
+    let command = StringCommand::Set {
+        key,
         value: Slice(value),
         condition,
         lifetime,
         get,
     };
-    call.write(key, &command, Shape::Plain)
+    call.write(command, Shape::Plain)
 }
 
-pub(crate) fn getdel(call: &mut Call<'_>) -> Outcome {
-    let key = call.argument(1);
-    call.write(key, &Command::Take { key: Slice(key) }, Shape::Plain)
+fn getdel(call: &mut Call<'_>) -> Outcome {
+    let key = Slice(call.argument(1));
+    call.write(StringCommand::Take { key }, Shape::Plain)
 }
 
-pub(crate) fn getex(call: &mut Call<'_>) -> Outcome {
+fn getex(call: &mut Call<'_>) -> Outcome {
     let options = Options::parse(call, 2, false)?;
     let key = Slice(call.argument(1));
     match options.lifetime(call) {
         // A key that does not exist is null, whatever the time to live.
-        Err(error) => call.read(
-            key.0,
-            &Query::Exists { keys: vec![key] },
-            Shape::ErrorIfPresent(error.0),
-        ),
+        Err(error) => call.read(&Query::Exists { keys: vec![key] }, Shape::ErrorIfPresent(error.0)),
         Ok(lifetime) if options.expiry.is_some() || options.persist => {
-            call.write(key.0, &Command::Touch { key, lifetime }, Shape::Plain)
+            call.write(StringCommand::Touch { key, lifetime }, Shape::Plain)
         }
-        Ok(_) => call.read(key.0, &Query::Get { key }, Shape::Plain),
+        Ok(_) => call.read(&Query::Get { key }, Shape::Plain),
     }
 }
 
-pub(crate) fn mget(call: &mut Call<'_>) -> Outcome {
+fn mget(call: &mut Call<'_>) -> Outcome {
     read_many(call, true)
 }
 
@@ -102,7 +122,7 @@ pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     let reading = Reading::new(&call.arguments, call.keys_by_group(), values, value_bytes_max);
     let parts = reading
         .queries()
-        .map(|(key, query)| call.part(key, Keys::Several, Kind::Read, query));
+        .map(|(key, query)| call.encoded_part(key, Kind::Read, query));
     let parts = parts.collect::<Result<_, _>>()?;
     Ok(Some(Work::Many(
         parts,
@@ -110,16 +130,11 @@ pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     )))
 }
 
-/// The arguments at these positions.
-pub(crate) fn slices<'a>(call: &Call<'a>, places: &[usize]) -> Vec<Slice<'a>> {
-    places.iter().map(|at| Slice(call.argument(*at))).collect()
-}
-
-pub(crate) fn mset(call: &mut Call<'_>) -> Outcome {
+fn mset(call: &mut Call<'_>) -> Outcome {
     put_many(call, false, Shape::Ok)
 }
 
-pub(crate) fn msetnx(call: &mut Call<'_>) -> Outcome {
+fn msetnx(call: &mut Call<'_>) -> Outcome {
     put_many(call, true, Shape::Plain)
 }
 
@@ -132,22 +147,22 @@ fn put_many(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
         .step_by(2)
         .map(|at| (Slice(call.argument(at)), Slice(call.argument(at + 1))))
         .collect();
-    call.write_several(call.argument(1), &Command::PutMany { pairs, absent }, shape)
+    call.write(StringCommand::PutMany { pairs, absent }, shape)
 }
 
-pub(crate) fn incr(call: &mut Call<'_>) -> Outcome {
+fn incr(call: &mut Call<'_>) -> Outcome {
     add(call, 1)
 }
 
-pub(crate) fn decr(call: &mut Call<'_>) -> Outcome {
+fn decr(call: &mut Call<'_>) -> Outcome {
     add(call, -1)
 }
 
-pub(crate) fn incrby(call: &mut Call<'_>) -> Outcome {
+fn incrby(call: &mut Call<'_>) -> Outcome {
     add(call, call.integer(2)?)
 }
 
-pub(crate) fn decrby(call: &mut Call<'_>) -> Outcome {
+fn decrby(call: &mut Call<'_>) -> Outcome {
     let delta = call
         .integer(2)?
         .checked_neg()
@@ -156,28 +171,20 @@ pub(crate) fn decrby(call: &mut Call<'_>) -> Outcome {
 }
 
 fn add(call: &Call<'_>, delta: i64) -> Outcome {
-    let key = call.argument(1);
-    call.write(
-        key,
-        &Command::Add {
-            key: Slice(key),
-            delta,
-        },
-        Shape::Plain,
-    )
+    let key = Slice(call.argument(1));
+    call.write(StringCommand::Add { key, delta }, Shape::Plain)
 }
 
-pub(crate) fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
+fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
     let (key, delta) = (Slice(call.argument(1)), Slice(call.argument(2)));
-    call.write(key.0, &Command::AddFloat { key, delta }, Shape::Plain)
+    call.write(StringCommand::AddFloat { key, delta }, Shape::Plain)
 }
 
-pub(crate) fn append(call: &mut Call<'_>) -> Outcome {
+fn append(call: &mut Call<'_>) -> Outcome {
     let (key, value) = (Slice(call.argument(1)), Slice(call.argument(2)));
     let bytes_max = call.node.options.value_bytes_max as u64;
     call.write(
-        key.0,
-        &Command::Append {
+        StringCommand::Append {
             key,
             value,
             bytes_max,
@@ -186,23 +193,22 @@ pub(crate) fn append(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-pub(crate) fn strlen(call: &mut Call<'_>) -> Outcome {
-    let key = call.argument(1);
-    call.read(key, &Query::Length { key: Slice(key) }, Shape::Plain)
+fn strlen(call: &mut Call<'_>) -> Outcome {
+    let key = Slice(call.argument(1));
+    call.read(&Query::Length { key }, Shape::Plain)
 }
 
-pub(crate) fn getrange(call: &mut Call<'_>) -> Outcome {
+fn getrange(call: &mut Call<'_>) -> Outcome {
     let (key, start, end) = (Slice(call.argument(1)), call.integer(2)?, call.integer(3)?);
-    call.read(key.0, &Query::Range { key, start, end }, Shape::Plain)
+    call.read(&Query::Range { key, start, end }, Shape::Plain)
 }
 
-pub(crate) fn setrange(call: &mut Call<'_>) -> Outcome {
+fn setrange(call: &mut Call<'_>) -> Outcome {
     let (key, value) = (Slice(call.argument(1)), Slice(call.argument(3)));
     let offset = u64::try_from(call.integer(2)?).map_err(|_| Refused::from("ERR offset is out of range"))?;
     let bytes_max = call.node.options.value_bytes_max as u64;
     call.write(
-        key.0,
-        &Command::SetRange {
+        StringCommand::SetRange {
             key,
             offset,
             value,

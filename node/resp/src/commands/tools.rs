@@ -1,18 +1,35 @@
 //! What tools and clients ask a server about itself before they work with it. Where there is nothing to tell, the reply is the one
 //! that Redis gives when it has nothing either.
 
-use super::call::{Call, Outcome, wrong_arity};
+use super::call::{Call, Handler, Outcome, commands, wrong_arity};
 use crate::protocol::reply::Reply;
 use flotilla_kv::number;
 use flotilla_service::slow::Slow;
 
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "asking" 1 [fast] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
+    "cluster" -2 [] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
+    "latency" -2 [] (0 0 0) server "Samples of high latencies: none are taken." => latency, {
+        "help" 2 "history" 3 "latest" 2 "reset" -2
+    };
+    "module" -2 [] (0 0 0) server "Loaded modules; there are none." => module, { "help" 2 "list" 2 };
+    "readonly" 1 [loading stale fast] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
+    "readwrite" 1 [loading stale fast] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
+    "role" 1 [noscript loading stale fast] (0 0 0) server "Every node is a master without replicas of its own." => role;
+    "slowlog" -2 [] (0 0 0) server "The slow requests of this node." => slowlog, {
+        "get" -2 "help" 2 "len" 2 "reset" 2
+    };
+    "wait" 3 [noscript] (0 0 0) generic "How many followers have all writes that were answered." => wait;
+};
+
 /// CLUSTER and what belongs to it: a client of Redis Cluster would look for keys at nodes by a rule that is not ours. Every node
 /// takes every key.
-pub(crate) fn cluster(_: &mut Call<'_>) -> Outcome {
+fn cluster(_: &mut Call<'_>) -> Outcome {
     Err("ERR This instance has cluster support disabled".into())
 }
 
-pub(crate) fn latency(call: &mut Call<'_>) -> Outcome {
+fn latency(call: &mut Call<'_>) -> Outcome {
     match call.subcommand()? {
         "help" => call.help(),
         "history" | "latest" => call.reply().array(0),
@@ -22,7 +39,7 @@ pub(crate) fn latency(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn module(call: &mut Call<'_>) -> Outcome {
+fn module(call: &mut Call<'_>) -> Outcome {
     match call.subcommand()? {
         "help" => call.help(),
         "list" => call.reply().array(0),
@@ -31,7 +48,7 @@ pub(crate) fn module(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn slowlog(call: &mut Call<'_>) -> Outcome {
+fn slowlog(call: &mut Call<'_>) -> Outcome {
     let log = &call.node.options.slow;
     match call.subcommand()? {
         "get" => {
@@ -84,7 +101,7 @@ fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
     reply.bulk(slow.client_name.as_deref().unwrap_or_default().as_bytes());
 }
 
-pub(crate) fn role(call: &mut Call<'_>) -> Outcome {
+fn role(call: &mut Call<'_>) -> Outcome {
     let mut reply = call.reply();
     reply.array(3);
     reply.bulk(b"master");
@@ -94,7 +111,7 @@ pub(crate) fn role(call: &mut Call<'_>) -> Outcome {
 }
 
 /// What was answered before this has reached a majority, and nothing more is certain however long one waits.
-pub(crate) fn wait(call: &mut Call<'_>) -> Outcome {
+fn wait(call: &mut Call<'_>) -> Outcome {
     call.integer(1)?;
     match number::parse(call.argument(2)) {
         None => return Err("ERR timeout is not an integer or out of range".into()),

@@ -2,17 +2,31 @@
 //! one command (`kv::Command::Transaction`), so that it is atomic, and takes effect once or not at all. Therefore all keys,
 //! the watched ones included, must share a tag.
 
-use super::call::{Call, Handler, Outcome, Queued, Transaction, Work};
+use super::call::{Call, Handler, Outcome, Queued, Transaction, Work, commands};
 use crate::fanout::gather::{ExecReply, Gather, Join, StepReply, Watch};
-use crate::fanout::part::{Keys, Part};
+use crate::fanout::part::Part;
 use crate::limits::{EXEC_BYTES_MAX, PAYLOAD_BYTES_MAX, WATCHED_MAX};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::feature_level::EXEC_LEVEL;
-use flotilla_kv::{Command, Query, Slice, Step};
+use flotilla_kv::{Command, Query, Slice, Step, StringCommand};
 use flotilla_service::Kind;
 use std::sync::Arc;
+
+/// The commands of this family. `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "discard" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Forget what was queued since MULTI."
+        => discard;
+    "exec" 1 [noscript loading stale skip_slowlog] (0 0 0) transactions
+        "Do what was queued since MULTI, unless a watched key has changed." => exec;
+    "multi" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Queue what follows, until EXEC."
+        => multi;
+    "unwatch" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Forget the watched keys."
+        => unwatch;
+    "watch" -2 [noscript loading stale fast allow_busy] (1 -1 1) transactions "Let EXEC do nothing if these keys change."
+        => watch;
+};
 
 /// Bytes that a queued command takes besides its arguments.
 const QUEUED_BYTES: usize = size_of::<Queued>();
@@ -25,7 +39,7 @@ pub(crate) fn is_done_at_once(spec: &Spec) -> bool {
     )
 }
 
-pub(crate) fn multi(call: &mut Call<'_>) -> Outcome {
+fn multi(call: &mut Call<'_>) -> Outcome {
     if call.session.transaction.is_some() {
         return Err("ERR MULTI calls can not be nested".into());
     }
@@ -38,7 +52,7 @@ pub(crate) fn multi(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn discard(call: &mut Call<'_>) -> Outcome {
+fn discard(call: &mut Call<'_>) -> Outcome {
     if call.session.transaction.is_none() {
         return Err("ERR DISCARD without MULTI".into());
     }
@@ -47,7 +61,7 @@ pub(crate) fn discard(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn watch(call: &mut Call<'_>) -> Outcome {
+fn watch(call: &mut Call<'_>) -> Outcome {
     if call.session.transaction.is_some() {
         return Err("ERR WATCH inside MULTI is not allowed".into());
     }
@@ -60,12 +74,12 @@ pub(crate) fn watch(call: &mut Call<'_>) -> Outcome {
     let keys: Vec<Slice<'_>> = call.arguments.iter().skip(1).map(Slice).collect();
     let watch = Arc::new(Watch::new(&keys));
     let query = Query::Versions { keys };
-    let part = call.part(call.argument(1), Keys::Several, Kind::Read, query.encode())?;
+    let part = call.read_part(&query)?;
     call.session.watches.push(watch.clone());
     Ok(Some(Work::Many(vec![part], Gather::new(Join::Watch(watch)))))
 }
 
-pub(crate) fn unwatch(call: &mut Call<'_>) -> Outcome {
+fn unwatch(call: &mut Call<'_>) -> Outcome {
     call.session.watches.clear();
     call.reply().ok();
     Ok(None)
@@ -101,7 +115,7 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     Ok(None)
 }
 
-pub(crate) fn exec(call: &mut Call<'_>) -> Outcome {
+fn exec(call: &mut Call<'_>) -> Outcome {
     let Some(transaction) = call.session.transaction.take() else {
         return Err("ERR EXEC without MULTI".into());
     };
@@ -125,12 +139,10 @@ pub(crate) fn exec(call: &mut Call<'_>) -> Outcome {
         plan.replies.write(&mut call.reply());
         return Ok(None);
     }
-    let key = transaction.key.expect("what has a key was queued or watched");
-    let send = |command: &Command<'_>| call.part(&key, Keys::Several, Kind::Write, command.encode());
     let steps = plan.parts.iter().map(step_of).collect();
     let part = if call.node.service.allows(EXEC_LEVEL) {
         let bytes_max = EXEC_BYTES_MAX as u64;
-        send(&Command::Exec {
+        call.write_part(Command::Exec {
             watched,
             steps,
             bytes_max,
@@ -139,7 +151,7 @@ pub(crate) fn exec(call: &mut Call<'_>) -> Outcome {
         // It would take effect and lose replies.
         let lengths: Vec<Bytes> = plan.parts.iter().flat_map(lengths_of).collect();
         let is_short = lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX;
-        let transaction = send(&Command::Transaction {
+        let transaction = call.write_part(Command::Transaction {
             watched: watched.clone(),
             steps,
         })?;
@@ -148,7 +160,7 @@ pub(crate) fn exec(call: &mut Call<'_>) -> Outcome {
         } else {
             plan.replies.held_back = Some(transaction);
             let steps = lengths.iter().map(|query| Step::Read(Slice(query))).collect();
-            send(&Command::Transaction { watched, steps })?
+            call.write_part(Command::Transaction { watched, steps })?
         }
     };
     Ok(Some(Work::Many(
@@ -161,7 +173,11 @@ pub(crate) fn exec(call: &mut Call<'_>) -> Outcome {
 fn lengths_of(part: &Part) -> Vec<Bytes> {
     let keys = match part.kind {
         Kind::Write => match Command::decode(&part.payload) {
-            Ok(Command::Take { key } | Command::Touch { key, .. } | Command::Set { key, get: true, .. }) => {
+            Ok(
+                Command::String(StringCommand::Take { key })
+                | Command::String(StringCommand::Touch { key, .. })
+                | Command::String(StringCommand::Set { key, get: true, .. }),
+            ) => {
                 vec![key]
             }
             _ => Vec::new(),

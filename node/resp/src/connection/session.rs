@@ -194,7 +194,7 @@ impl Session {
         let handler = match table::find(arguments.get(0)) {
             Some(at) => {
                 self.node.options.counters.called(at);
-                &COMMANDS[at]
+                COMMANDS[at]
             }
             None => &UNKNOWN_COMMAND,
         };

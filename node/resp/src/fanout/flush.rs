@@ -1,13 +1,13 @@
 //! FLUSHALL. Each range is emptied in steps that list some keys and then delete them by name.
 //!
 //! A deleted key takes disk space until it is merged away, and the store reserves that space by the size of the log entry.
-//! `Command::FlushSpan` deletes thousands of keys with an entry of a few bytes, and could overfill a disk that is nearly
+//! `KeyCommand::FlushSpan` deletes thousands of keys with an entry of a few bytes, and could overfill a disk that is nearly
 //! full. It is therefore sent only at the end, for expired keys and for those that were written meanwhile.
 
 use super::part::{Keys, Next, Part, read_part};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
-use flotilla_kv::{Answer, Command, Query, Scan, Slice};
+use flotilla_kv::{Answer, Command, KeyCommand, Query, Scan, Slice};
 use flotilla_service::{Kind, RangeRoute, Target};
 use std::time::Duration;
 
@@ -69,7 +69,10 @@ impl Progress {
         self.after_delete = None;
         let (start, end) = (Slice(&self.range.start), self.range.end.as_deref().map(Slice));
         let Some(next) = &self.next else {
-            return self.write(&self.range.start, &Command::FlushSpan { start, end });
+            return self.write(
+                &self.range.start,
+                &Command::Key(KeyCommand::FlushSpan { start, end }),
+            );
         };
         let scan = Scan {
             start: Slice(next),
@@ -101,7 +104,7 @@ impl Progress {
         let left_over = page.rows.get(keys.len()).map(|(key, _)| key.clone());
         self.after_delete = Some(left_over.or(page.next));
         self.keys = (keys.len() + keys.len().div_ceil(4)).min(STEP_KEYS_MAX);
-        self.write(first, &Command::Delete { keys })
+        self.write(first, &Command::Key(KeyCommand::Delete { keys }))
     }
 
     fn write(&self, first_key: &Bytes, command: &Command<'_>) -> Part {

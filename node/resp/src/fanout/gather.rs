@@ -15,7 +15,7 @@ use crate::protocol::spec::Spec;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::LOOKED_KEYS_MAX;
-use flotilla_kv::{Answer, Command, Failure, Query, Scan, Slice, Watched};
+use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice, Watched};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
 use multiraft::Outcome;
 use std::sync::{Arc, OnceLock};
@@ -327,7 +327,7 @@ impl Walk {
 
 /// Each replica removes all keys of an entry in one go, so many of them take several entries.
 fn cut_delete(part: Part) -> Vec<Part> {
-    let Ok(Command::Delete { keys }) = Command::decode(&part.payload) else {
+    let Ok(Command::Key(KeyCommand::Delete { keys })) = Command::decode(&part.payload) else {
         return vec![part];
     };
     if part.kind != Kind::Write || keys.len() <= LOOKED_KEYS_MAX {
@@ -335,7 +335,7 @@ fn cut_delete(part: Part) -> Vec<Part> {
     }
     let of_some = |keys: &[Slice<'_>]| Part {
         target: Target::Key(Bytes::copy_from_slice(keys[0].0)),
-        payload: Command::Delete { keys: keys.to_vec() }.encode(),
+        payload: KeyCommand::Delete { keys: keys.to_vec() }.encode(),
         ..part.clone()
     };
     keys.chunks(LOOKED_KEYS_MAX).map(of_some).collect()

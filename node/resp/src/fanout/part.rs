@@ -1,7 +1,9 @@
 //! What a command asks of one range at a time, and the questions that concern a range as a whole.
 
+use crate::limits::EXEC_BYTES;
 use bytes::Bytes;
-use flotilla_kv::limits::{SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, VALUE_BYTES_MAX};
+use flotilla_kv::info::AnswerSize;
+use flotilla_kv::limits::{GET_AT_ONCE_BYTES_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, VALUE_BYTES_MAX};
 use flotilla_kv::{Query, Scan, Slice};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
 use multiraft::GroupId;
@@ -96,18 +98,25 @@ pub(crate) fn scan_part(range: &RangeRoute, start: &[u8], pattern: Option<&[u8]>
 }
 
 pub(crate) fn read_part(group: GroupId, key: &[u8], query: &Query<'_>) -> Part {
-    let answer_bytes = match query {
-        Query::Scan(Scan { values: true, .. }) => SCAN_BYTES_MAX + VALUE_BYTES_MAX as usize,
-        Query::Scan(scan) => SCAN_BYTES_MAX.min(scan.examine as usize * KEY_BYTES),
-        _ => 0,
-    };
     Part {
         group,
         target: Target::Key(Bytes::copy_from_slice(key)),
         kind: Kind::Read,
         payload: query.encode(),
-        answer_bytes,
+        answer_bytes: answer_bytes(query.info().answer, VALUE_BYTES_MAX as usize),
         keys: Keys::Several,
+    }
+}
+
+/// Returns the room to reserve for an answer of the given `size`, or 0 if the answer is always short.
+pub(crate) fn answer_bytes(size: AnswerSize, value_bytes_max: usize) -> usize {
+    match size {
+        AnswerSize::Short => 0,
+        AnswerSize::Value => value_bytes_max,
+        AnswerSize::Values => GET_AT_ONCE_BYTES_MAX,
+        AnswerSize::Keys(keys) => SCAN_BYTES_MAX.min(keys as usize * KEY_BYTES),
+        AnswerSize::Rows => SCAN_BYTES_MAX + value_bytes_max,
+        AnswerSize::Steps => EXEC_BYTES,
     }
 }
 

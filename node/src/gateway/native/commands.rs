@@ -1,7 +1,10 @@
 //! What the state machine is asked for a request that has been checked. Only commands and queries of the first rules are used, so
 //! the range's leader and replicas may be of any version.
 
-use crate::kv::{self, Command, Condition, ExpireCondition, Lifetime, Query, Step};
+use crate::kv::feature_level::BASE_LEVEL;
+use crate::kv::{
+    self, Command, Condition, ExpireCondition, KeyCommand, Lifetime, Query, Step, StringCommand,
+};
 use bytes::Bytes;
 use flotilla_client::protocol::{Expect, Mark, Operation, Request, Slice};
 
@@ -80,13 +83,19 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
     let (command, asked) = match *request {
         Request::Put { key, value } => {
             let (key, value) = (to_kv(key), to_kv(value));
-            (Command::Put { key, value }, Asked::Put)
+            (Command::String(StringCommand::Put { key, value }), Asked::Put)
         }
         Request::PutWithTtl { key, value, ttl_ms } => {
             (set(key, value, Condition::Always, ttl_ms), Asked::Put)
         }
-        Request::Delete { key } => (Command::Delete { keys: all(&[key]) }, Asked::Delete),
-        Request::DeleteMany { ref keys } => (Command::Delete { keys: all(keys) }, Asked::DeleteMany),
+        Request::Delete { key } => (
+            Command::Key(KeyCommand::Delete { keys: all(&[key]) }),
+            Asked::Delete,
+        ),
+        Request::DeleteMany { ref keys } => (
+            Command::Key(KeyCommand::Delete { keys: all(keys) }),
+            Asked::DeleteMany,
+        ),
         Request::Cas { key, expect, value } => (compare_and_set(key, expect, value, None), Asked::Cas),
         Request::CasWithTtl {
             key,
@@ -99,16 +108,16 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
         ),
         Request::Batch { ref operations } => {
             let operations = operations.iter().map(operation).collect();
-            (Command::Batch { operations }, Asked::Batch)
+            (Command::String(StringCommand::Batch { operations }), Asked::Batch)
         }
         Request::Expire { key, ttl_ms } => {
             let (key, lifetime, condition) = (to_kv(key), lifetime(ttl_ms), ExpireCondition::default());
             (
-                Command::Expire {
+                Command::Key(KeyCommand::Expire {
                     key,
                     lifetime,
                     condition,
-                },
+                }),
                 Asked::Expire,
             )
         }
@@ -117,7 +126,12 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
         }
         _ => return None,
     };
-    Some((Slice(command.routing_key()?), command.encode(), asked))
+    let info = command.info();
+    debug_assert_eq!(
+        info.level, BASE_LEVEL,
+        "a newer command must be checked with `Service::allows`"
+    );
+    Some((Slice(info.keys.routing_key()?), command.encode(), asked))
 }
 
 /// An encoded command as one that takes effect once.
@@ -151,18 +165,18 @@ fn operation<'a>(operation: &Operation<'a>) -> kv::Operation<'a> {
 }
 
 fn set<'a>(key: Slice<'a>, value: Slice<'a>, condition: Condition, ttl_ms: u64) -> Command<'a> {
-    Command::Set {
+    Command::String(StringCommand::Set {
         key: to_kv(key),
         value: to_kv(value),
         condition,
         lifetime: lifetime(Some(ttl_ms)),
         get: false,
-    }
+    })
 }
 
 /// A counter that expires is made first, if there is none. So the sum can fail only where the first step did nothing.
 fn increment(key: Slice<'_>, delta: i64, ttl_ms: Option<u64>) -> Bytes {
-    let add = Command::Add {
+    let add = StringCommand::Add {
         key: to_kv(key),
         delta,
     }
@@ -188,10 +202,10 @@ fn compare_and_set<'a>(
         Expect::Version(version) => kv::Expect::Version(version),
         Expect::Value(value) => kv::Expect::Value(to_kv(value)),
     };
-    Command::CompareAndSet {
+    Command::String(StringCommand::CompareAndSet {
         key: to_kv(key),
         expect,
         value: value.map(to_kv),
         lifetime: lifetime(ttl_ms),
-    }
+    })
 }

@@ -7,7 +7,7 @@ use super::span::Range;
 use crate::exit::{Code, Failure};
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::split::rows_of;
-use crate::kv::{self, Applier, Command, Inherited};
+use crate::kv::{self, Applier, Command, Inherited, StringCommand};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::range_ops::merge::is_merge;
 use crate::range_ops::merge::steps::{Frozen, Merging, Neighbour, is_taking};
@@ -29,7 +29,7 @@ pub(super) fn needs_data(found: &RestoredGroup, rows: &MergeRows) -> bool {
 
 /// Returns the command that makes a clock repair take its next step. It changes nothing at other times.
 pub(super) fn repair_step() -> Bytes {
-    Command::Batch {
+    StringCommand::Batch {
         operations: Vec::new(),
     }
     .encode()
@@ -108,7 +108,7 @@ impl Replay {
                     .begin((&mut self.rows, self.range.span()), stamp, repair);
             }
         } else if self.repairs.is_unfinished() {
-            if matches!(Command::decode(payload), Ok(Command::Batch { operations }) if operations.is_empty())
+            if matches!(Command::decode(payload), Ok(Command::String(StringCommand::Batch { operations })) if operations.is_empty())
             {
                 self.repairs.step(&mut self.rows, self.range.span());
             }

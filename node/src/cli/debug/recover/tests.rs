@@ -347,7 +347,7 @@ fn a_split_is_rejected_until_a_clock_repair_has_finished() {
     let set = |number| {
         let key = format!("{number:05}");
         let (condition, lifetime) = (Condition::Always, Lifetime::After(60_000));
-        kv::Command::Set {
+        kv::StringCommand::Set {
             key: Slice(key.as_bytes()),
             value: Slice(b""),
             condition,

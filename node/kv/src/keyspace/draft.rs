@@ -2,7 +2,7 @@
 //! are kept. EXEC runs over one: its steps see their own changes, and no row changes before all answers are there and are known
 //! to fit.
 
-use crate::state::{State, Visit, VisitHeads, is_empty};
+use crate::keyspace::state::{State, Visit, VisitHeads, is_empty};
 use bytes::Bytes;
 use std::cell::Cell;
 use std::collections::BTreeMap;

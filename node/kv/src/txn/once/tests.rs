@@ -1,8 +1,8 @@
 //! What is repeated takes effect once, and what is remembered of it is forgotten in time.
 
 use super::*;
-use crate::split::rows_of;
-use crate::{Answer, Query, evaluate, next_expiry};
+use crate::keyspace::split::rows_of;
+use crate::{Answer, KeyCommand, Query, Span, StringCommand, evaluate, next_expiry};
 use multiraft::{Queried, Stamp};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ const START: u64 = 1_000_000;
 const KEPT: u64 = 500;
 
 fn add(key: &[u8]) -> Bytes {
-    Command::Add {
+    StringCommand::Add {
         key: Slice(key),
         delta: 1,
     }
@@ -70,9 +70,11 @@ fn a_repetition_gets_the_first_answer_and_changes_nothing() {
 #[test]
 fn a_failure_is_an_answer_too() {
     let mut rows = Rows::new();
-    let put = |value| Command::Put {
-        key: Slice(b"n"),
-        value: Slice(value),
+    let put = |value| {
+        Command::String(StringCommand::Put {
+            key: Slice(b"n"),
+            value: Slice(value),
+        })
     };
     apply(&mut rows, START, &put(b"no number"));
     let failed = Answer::Failed(Failure::NotInteger);
@@ -105,7 +107,11 @@ fn what_names_no_key_or_is_marked_twice_is_no_command() {
         command: Slice(&add(b"n")),
     }
     .encode();
-    for command in [&nested, &Command::Flush.encode(), &Bytes::from_static(b"garbage")] {
+    for command in [
+        &nested,
+        &KeyCommand::Flush.encode(),
+        &Bytes::from_static(b"garbage"),
+    ] {
         let answer = once(&mut rows, START, mark(1, 2), command);
         assert_eq!(answer, Answer::Failed(Failure::Undecodable));
     }
@@ -138,7 +144,7 @@ fn answers_are_forgotten_while_others_come_and_all_of_them_after_the_last() {
     );
 
     let end = next_expiry(&rows).expect("answers are kept");
-    let nothing = Command::Batch { operations: vec![] };
+    let nothing = Command::String(StringCommand::Batch { operations: vec![] });
     let mut stamps = 0;
     while next_expiry(&rows).is_some() {
         apply(&mut rows, end, &nothing);

@@ -5,10 +5,10 @@
 //! what an entry of the log does is the same on all replicas.
 
 use crate::answer;
-use crate::command::{Slice, Undecodable};
+use crate::encoding::{Slice, Undecodable};
+use crate::keyspace::state::State;
 use crate::limits::{LOOK_BYTES_MAX, LOOKED_BYTES_MAX, LOOKED_KEYS_MAX};
 use crate::query::{AdvanceClock, Reader};
-use crate::state::State;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

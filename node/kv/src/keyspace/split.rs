@@ -9,12 +9,12 @@
 //! always, by its own deadline. Expired keys are purged a little later, and whoever asks how many keys there are waits until all
 //! are counted.
 
-use crate::apply::Applier;
+use crate::keyspace::answer_rows::answer_rows;
+use crate::keyspace::applier::Applier;
+use crate::keyspace::span::Span;
+use crate::keyspace::state::{Counters, State, deadline_row, user_key, user_row, user_rows};
 use crate::limits::COUNTED_KEYS_MAX;
-use crate::once::answer_rows;
 use crate::record::Record;
-use crate::span::Span;
-use crate::state::{Counters, State, deadline_row, user_key, user_row, user_rows};
 use bytes::Bytes;
 use multiraft::Stamp;
 use serde::{Deserialize, Serialize};

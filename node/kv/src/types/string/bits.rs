@@ -1,40 +1,27 @@
-//! Commands that version c145072 does not have: a copy of a key, and writes to single bits.
+//! The commands that set single bits of a value, or combine values bit by bit.
 
-use super::{Applier, check_length};
 use crate::answer::{self, Failure};
-use crate::command::{BitOperation, Command, Slice};
+use crate::encoding::Slice;
+use crate::keyspace::applier::{Applier, check_length};
+use crate::keyspace::state::State;
 use crate::limits::COMBINE_BYTES_MAX;
-use crate::state::State;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// What `Combine` does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BitOperation {
+    /// Ones where all have ones.
+    And,
+    /// Ones where any has one.
+    Or,
+    /// Ones where an odd number has ones.
+    Xor,
+    /// The reverse of one value.
+    Not,
+}
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// What `run` leaves over.
-    pub(super) fn run_later(&mut self, command: &Command<'_>) -> Result<Bytes, Failure> {
-        match command {
-            Command::Rename { key, to, absent } => Ok(self.rename(key.0, to.0, *absent)),
-            Command::Copy { key, to, replace } => Ok(self.copy(key.0, to.0, *replace)),
-            Command::SetBit {
-                key,
-                offset,
-                bit,
-                bytes_max,
-            } => self.set_bit(key.0, *offset, *bit, *bytes_max),
-            Command::Combine { operation, to, keys } => self.combine(*operation, to.0, keys),
-            other => unreachable!("{other:?} is run before"),
-        }
-    }
-
-    pub(super) fn copy(&mut self, key: &[u8], to: &[u8], replace: bool) -> Bytes {
-        let found = self.find(key);
-        let target = self.find_head(to);
-        let is_free = key != to && (replace || target.live.is_none());
-        let Some(old) = found.live.filter(|_| is_free) else {
-            return answer::integer(0);
-        };
-        self.write(&target, old.deadline, &[&old.value]);
-        answer::integer(1)
-    }
-
     pub(super) fn set_bit(
         &mut self,
         key: &[u8],
@@ -109,7 +96,10 @@ impl BitOperation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::KeyCommand;
+    use crate::StringCommand;
     use crate::{Answer, Lifetime, Query, Span, evaluate_within};
+    use crate::{Command, Condition};
     use multiraft::{Queried, Stamp};
     use std::collections::BTreeMap;
 
@@ -137,26 +127,28 @@ mod tests {
 
     fn set(rows: &mut Rows, key: &'static str, value: &'static [u8], lifetime: Lifetime) {
         let (key, value) = (Slice(key.as_bytes()), Slice(value));
-        let condition = crate::apply::Condition::Always;
+        let condition = Condition::Always;
         run(
             rows,
-            &Command::Set {
+            &Command::String(StringCommand::Set {
                 key,
                 value,
                 condition,
                 lifetime,
                 get: false,
-            },
+            }),
         );
     }
 
     #[test]
     fn a_copy_has_the_value_and_the_deadline() {
         let mut rows = Rows::new();
-        let copy = |replace| Command::Copy {
-            key: Slice(b"a"),
-            to: Slice(b"b"),
-            replace,
+        let copy = |replace| {
+            Command::Key(KeyCommand::Copy {
+                key: Slice(b"a"),
+                to: Slice(b"b"),
+                replace,
+            })
         };
         assert_eq!(
             run(&mut rows, &copy(true)),
@@ -176,11 +168,13 @@ mod tests {
     #[test]
     fn bits_are_set_one_by_one_and_combined() {
         let mut rows = Rows::new();
-        let set_bit = |offset, bit, bytes_max| Command::SetBit {
-            key: Slice(b"a"),
-            offset,
-            bit,
-            bytes_max,
+        let set_bit = |offset, bit, bytes_max| {
+            Command::String(StringCommand::SetBit {
+                key: Slice(b"a"),
+                offset,
+                bit,
+                bytes_max,
+            })
         };
         assert_eq!(run(&mut rows, &set_bit(9, true, 2)), Answer::Integer(0));
         assert_eq!(run(&mut rows, &set_bit(9, true, 2)), Answer::Integer(1));
@@ -190,10 +184,12 @@ mod tests {
         );
         assert_eq!(get(&rows, "a"), Some((vec![0, 0x40], None)));
         set(&mut rows, "b", b"\xf0", Lifetime::After(500));
-        let combine = |operation, keys: &[&'static [u8]]| Command::Combine {
-            operation,
-            to: Slice(b"b"),
-            keys: keys.iter().map(|key| Slice(key)).collect(),
+        let combine = |operation, keys: &[&'static [u8]]| {
+            Command::String(StringCommand::Combine {
+                operation,
+                to: Slice(b"b"),
+                keys: keys.iter().map(|key| Slice(key)).collect(),
+            })
         };
         assert_eq!(
             run(&mut rows, &combine(BitOperation::Or, &[b"a", b"b"])),

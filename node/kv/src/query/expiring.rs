@@ -2,10 +2,10 @@
 //! nodes answer `Undecodable`, and it can be no step of a transaction.
 
 use crate::answer;
-use crate::command::{Slice, Undecodable};
+use crate::encoding::{Slice, Undecodable};
+use crate::keyspace::state::{State, deadline_rows, read_deadline_row};
 use crate::limits::SCAN_EXAMINED_MAX;
 use crate::query::Reader;
-use crate::state::{State, deadline_rows, read_deadline_row};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
@@ -71,6 +71,8 @@ impl<S: State + ?Sized> Reader<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::KeyCommand;
+    use crate::StringCommand;
     use crate::{Answer, Applier, Command, Lifetime, Span, evaluate_within};
     use multiraft::{Queried, Stamp};
     use std::collections::BTreeMap;
@@ -97,19 +99,19 @@ mod tests {
             let name = format!("{number:05}");
             let key = Slice(name.as_bytes());
             let lifetime = Lifetime::After(500);
-            applier.command(Stamp(1000), &Command::Put { key, value: key }.encode());
+            applier.command(Stamp(1000), &StringCommand::Put { key, value: key }.encode());
             let condition = crate::ExpireCondition::default();
-            let expire = Command::Expire {
+            let expire = Command::Key(KeyCommand::Expire {
                 key,
                 lifetime,
                 condition,
-            };
+            });
             applier.command(Stamp(1000), &expire.encode());
         }
         let plain = Slice(b"plain");
         applier.command(
             Stamp(1000),
-            &Command::Put {
+            &StringCommand::Put {
                 key: plain,
                 value: plain,
             }

@@ -1,7 +1,7 @@
 //! EXEC takes effect whole and with all its answers, or not at all.
 
 use super::*;
-use crate::{Answer, Condition, Lifetime, Mark, Scan};
+use crate::{Answer, Command, Condition, KeyCommand, Lifetime, Mark, Query, Scan, Slice, StringCommand};
 use bytes::Bytes;
 use multiraft::Stamp;
 use proptest::prelude::*;
@@ -20,7 +20,10 @@ fn apply(rows: &mut Rows, command: &Command<'_>) -> Answer {
 
 fn put(rows: &mut Rows, key: &[u8], value: &[u8]) {
     let (key, value) = (Slice(key), Slice(value));
-    assert_eq!(apply(rows, &Command::Put { key, value }), Answer::Done);
+    assert_eq!(
+        apply(rows, &Command::String(StringCommand::Put { key, value })),
+        Answer::Done
+    );
 }
 
 fn exec(steps: &[Bytes], bytes_max: u64) -> Command<'_> {
@@ -32,7 +35,7 @@ fn exec(steps: &[Bytes], bytes_max: u64) -> Command<'_> {
 }
 
 fn take(key: &'static [u8]) -> Bytes {
-    Command::Take { key: Slice(key) }.encode()
+    StringCommand::Take { key: Slice(key) }.encode()
 }
 
 #[test]
@@ -40,10 +43,10 @@ fn no_step_takes_effect_unless_all_answers_can_be_given() {
     let mut rows = Rows::new();
     put(&mut rows, b"a", &[b'x'; 600]);
     put(&mut rows, b"b", &[b'x'; 600]);
-    let add = Command::Add {
+    let add = Command::String(StringCommand::Add {
         key: Slice(b"n"),
         delta: 1,
-    };
+    });
     let steps = [add.encode(), take(b"a"), take(b"b"), add.encode()];
     let before = rows.clone();
     let too_long = Answer::Failed(Failure::AnswerTooLong);
@@ -62,7 +65,10 @@ fn no_step_takes_effect_unless_all_answers_can_be_given() {
     let all = vec![Answer::Integer(1), value.clone(), value, Answer::Integer(2)];
     assert_eq!(apply(&mut rows, &exec(&steps, 1300)), Answer::Many(all));
     let keys = vec![Slice(b"a"), Slice(b"b")];
-    assert_eq!(apply(&mut rows, &Command::Delete { keys }), Answer::Integer(0));
+    assert_eq!(
+        apply(&mut rows, &Command::Key(KeyCommand::Delete { keys })),
+        Answer::Integer(0)
+    );
 }
 
 #[test]
@@ -83,11 +89,11 @@ fn a_proposer_cannot_ask_for_answers_without_end() {
 fn many_steps_over_a_long_value_do_nothing() {
     let mut rows = Rows::new();
     put(&mut rows, b"a", &vec![b'x'; 1 << 20]);
-    let append = Command::Append {
+    let append = Command::String(StringCommand::Append {
         key: Slice(b"a"),
         value: Slice(b"y"),
         bytes_max: u64::MAX,
-    };
+    });
     let read = Query::Range {
         key: Slice(b"a"),
         start: 0,
@@ -137,7 +143,7 @@ fn drawn() -> impl Strategy<Value = Drawn> {
         let (key, other, value) = (Slice(name.as_bytes()), Slice(other.as_bytes()), Slice(b"7"));
         let condition = Condition::Always;
         Drawn::Write(match kind {
-            0 => Command::Set {
+            0 => StringCommand::Set {
                 key,
                 value,
                 condition,
@@ -145,20 +151,20 @@ fn drawn() -> impl Strategy<Value = Drawn> {
                 get: true,
             }
             .encode(),
-            1 => Command::Take { key }.encode(),
-            2 => Command::Touch { key, lifetime }.encode(),
-            3 => Command::Add { key, delta: 1 }.encode(),
-            4 => Command::Rename {
+            1 => StringCommand::Take { key }.encode(),
+            2 => StringCommand::Touch { key, lifetime }.encode(),
+            3 => StringCommand::Add { key, delta: 1 }.encode(),
+            4 => KeyCommand::Rename {
                 key,
                 to: other,
                 absent: false,
             }
             .encode(),
-            5 => Command::Delete {
+            5 => KeyCommand::Delete {
                 keys: vec![key, other],
             }
             .encode(),
-            6 => Command::Flush.encode(),
+            6 => KeyCommand::Flush.encode(),
             7 => {
                 return Drawn::Read(
                     Query::GetMany {

@@ -3,73 +3,15 @@
 //! effect once.
 
 use crate::answer::{self, Failure};
-use crate::apply::Applier;
-use crate::command::{Command, Slice, Undecodable};
-use crate::draft::Draft;
+use crate::command::Decoded;
+use crate::encoding::Undecodable;
+use crate::keyspace::applier::Applier;
+use crate::keyspace::draft::Draft;
+use crate::keyspace::state::State;
 use crate::limits::{EXEC_ROWS_BYTES_MAX, GET_MANY_BYTES_MAX, PURGE_KEYS_MAX, STEP_BYTES};
-use crate::query::{self, Query};
-use crate::span::Span;
-use crate::state::State;
+use crate::operands::{Step, Watched};
+use crate::query::{self};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-/// A key that must be as it was when it was looked at.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watched<'a> {
-    /// The key.
-    #[serde(borrow)]
-    pub key: Slice<'a>,
-    /// Its version then; None: it did not exist.
-    pub version: Option<u64>,
-}
-
-/// One step of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step<'a> {
-    /// An encoded command.
-    Write(#[serde(borrow)] Slice<'a>),
-    /// An encoded query.
-    Read(Slice<'a>),
-}
-
-pub(crate) enum Decoded<'a> {
-    Write(Command<'a>),
-    Read(Query<'a>),
-}
-
-impl<'a> Step<'a> {
-    /// Bytes of what it holds.
-    pub(crate) fn len(&self) -> usize {
-        let (Step::Write(Slice(bytes)) | Step::Read(Slice(bytes))) = self;
-        bytes.len()
-    }
-
-    pub(crate) fn decode(&self) -> Result<Decoded<'a>, Undecodable> {
-        match *self {
-            Step::Read(query) => Query::decode(query.0).map(Decoded::Read),
-            Step::Write(command) => match Command::decode(command.0)? {
-                Command::Transaction { .. } | Command::Exec { .. } | Command::Once { .. } => Err(Undecodable),
-                command => Ok(Decoded::Write(command)),
-            },
-        }
-    }
-
-    pub(crate) fn routing_key(&self) -> Option<&'a [u8]> {
-        match self.decode().ok()? {
-            Decoded::Write(command) => command.routing_key(),
-            Decoded::Read(query) => query.routing_key(),
-        }
-    }
-
-    /// True when every key it names is in the span; what cannot be decoded names none.
-    pub(crate) fn is_within(&self, span: Span<'_>) -> bool {
-        match self.decode() {
-            Ok(Decoded::Write(command)) => span.holds_command(&command),
-            Ok(Decoded::Read(query)) => span.holds_query(&query),
-            Err(Undecodable) => true,
-        }
-    }
-}
 
 /// Bytes before each step's answer.
 const FRAME_BYTES: usize = 4;

@@ -11,74 +11,20 @@
 //! have expired, so that no command may come for long, each stamp removes some.
 
 use crate::answer::{self, Failure};
-use crate::apply::Applier;
-use crate::command::{Command, Slice, Undecodable};
+use crate::command::Command;
+use crate::encoding::{Slice, Undecodable};
+use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
+use crate::keyspace::applier::Applier;
+use crate::keyspace::state::State;
 use crate::limits::{ANSWER_KEPT_MS_MAX, SWEEP_EVERY, SWEPT_MAX};
-use crate::span::Span;
-use crate::state::State;
+use crate::operands::Mark;
 use bytes::{BufMut, Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 
-/// First byte of the rows of answers: right behind those of user keys.
-pub(crate) const ANSWER: u8 = 0x11;
-/// No answer has this row or one behind it.
-pub(crate) const BEHIND: &[u8] = &[ANSWER + 1];
 /// In front of an answer stands when it expires.
 const EXPIRES_BYTES: usize = 8;
 /// Where sweeping goes on, among the rows that a group keeps for itself.
 pub(crate) const SWEPT: &[u8] = &[0x00, 0x03];
-
-/// Which command of whom.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
-    /// Drawn at random by the client.
-    pub client: u128,
-    /// Never used twice by that client.
-    pub number: u64,
-    /// Milliseconds since 1970, the same in every repetition: until then the answer is kept.
-    pub expires: u64,
-}
-
-impl<'a> Command<'a> {
-    /// The command that takes effect once. None of them is in another one, so that decoding does not recurse.
-    pub(crate) fn decode_once(command: Slice<'a>) -> Result<Command<'a>, Undecodable> {
-        match Command::decode(command.0)? {
-            Command::Once { .. } => Err(Undecodable),
-            command => Ok(command),
-        }
-    }
-}
-
-/// The rows of the answers to commands that were routed by the keys of a span: from the first one up to the second.
-pub(crate) fn answer_rows(span: Span<'_>) -> (Bytes, Bytes) {
-    let end = span.end.map(|end| answers_of(end, 0).freeze());
-    let end = end.unwrap_or(Bytes::from_static(BEHIND));
-    (answers_of(span.start, 0).freeze(), end)
-}
-
-/// The front of a key's answers. The key's zeros are escaped, so that the answers of all keys lie in the order of the keys,
-/// whatever follows them.
-fn answers_of(key: &[u8], more_bytes: usize) -> BytesMut {
-    let mut row = BytesMut::with_capacity(1 + key.len() + more_bytes);
-    row.put_u8(ANSWER);
-    for &byte in key {
-        row.put_u8(byte);
-        if byte == 0 {
-            row.put_u8(0xff);
-        }
-    }
-    row
-}
-
-pub(crate) fn answer_row(key: &[u8], mark: &Mark) -> Bytes {
-    const MARK_BYTES: usize = 2 + 16 + 8;
-    let mut row = answers_of(key, MARK_BYTES);
-    row.put_slice(&[0, 1]); // less than any escaped zero, and than any other byte
-    row.put_u128(mark.client);
-    row.put_u64(mark.number);
-    row.freeze()
-}
 
 /// An answer as it is kept: when it may be forgotten, and its bytes.
 fn keep(expires: u64, answer: &[u8]) -> Bytes {

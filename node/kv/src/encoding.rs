@@ -1,0 +1,134 @@
+//! The encoding of commands and queries: a format byte, the number of the command, and its fields in postcard.
+
+use bytes::Bytes;
+use postcard::ser_flavors::Size;
+use serde::de::{Error, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+
+/// First byte of every command and query. Others are refused: an older node must not guess.
+pub(crate) const FORMAT: u8 = 1;
+
+/// Borrowed bytes, encoded as one block.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Slice<'a>(pub &'a [u8]);
+
+impl<'a> From<&'a [u8]> for Slice<'a> {
+    fn from(bytes: &'a [u8]) -> Slice<'a> {
+        Slice(bytes)
+    }
+}
+
+impl Serialize for Slice<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+impl<'de: 'a, 'a> Deserialize<'de> for Slice<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Borrowed;
+        impl<'de> Visitor<'de> for Borrowed {
+            type Value = Slice<'de>;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("borrowed bytes")
+            }
+            fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<Slice<'de>, E> {
+                Ok(Slice(bytes))
+            }
+        }
+        deserializer.deserialize_bytes(Borrowed)
+    }
+}
+
+/// Bytes that are no command or query of a format this node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a command or query of format {FORMAT}")]
+pub struct Undecodable;
+
+/// Returns the format byte followed by `value`.
+pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
+    let size = postcard::serialize_with_flavor(value, Size::default()).expect("these types always encode");
+    let mut bytes = Vec::with_capacity(1 + size);
+    bytes.push(FORMAT);
+    postcard::to_extend(value, bytes)
+        .expect("these types always encode")
+        .into()
+}
+
+/// Returns the bytes of `payload` that follow its format byte.
+pub(crate) fn body(payload: &[u8]) -> Result<&[u8], Undecodable> {
+    payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)
+}
+
+/// Decodes all of `bytes`. Trailing bytes are an error.
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Undecodable> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        _ => Err(Undecodable),
+    }
+}
+
+/// A key that an encoded command or query names. If it stands in front, as it nearly always does, it is a part of the payload and not
+/// a copy. Where it stands exactly does not matter: the same bytes are the same key.
+pub fn key_in(payload: &Bytes, key: &[u8]) -> Bytes {
+    /// Format, kind, how many keys there are, the length of the first.
+    const BEFORE_KEY_BYTES_MAX: usize = 6;
+    let stands_at = |at: &usize| payload.get(*at..).is_some_and(|rest| rest.starts_with(key));
+    match (0..=BEFORE_KEY_BYTES_MAX).find(stands_at) {
+        Some(at) => payload.slice(at..at + key.len()),
+        None => Bytes::copy_from_slice(key),
+    }
+}
+
+/// Declares the commands of one data type, with their encoding.
+///
+/// The number after each variant identifies the command in the log, and is followed there by the fields in the
+/// order of their declaration. Neither may ever change. `command.rs` checks at compile time that no number is
+/// used twice.
+macro_rules! commands {
+    (
+        $(#[$meta:meta])*
+        pub enum $name:ident<$life:lifetime> {
+            $(
+                $(#[$variant_meta:meta])*
+                $variant:ident $({ $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })? = $number:literal,
+            )*
+        }
+    ) => {
+        $(#[$meta])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum $name<$life> {
+            $($(#[$variant_meta])* $variant $({ $($(#[$field_meta])* $field: $type,)* })?,)*
+        }
+
+        impl<$life> $name<$life> {
+            /// The numbers of these commands in the log.
+            pub(crate) const NUMBERS: &'static [u32] = &[$($number),*];
+
+            /// Returns the payload of a log entry that holds this command.
+            pub fn encode(&self) -> bytes::Bytes {
+                match self {
+                    $(Self::$variant $({ $($field),* })? => {
+                        const NUMBER: u32 = $number;
+                        $crate::encoding::encode(&(NUMBER, $($($field,)*)?))
+                    })*
+                }
+            }
+
+            /// Decodes the `fields` of the command `number`. Returns `None` if it belongs to another type.
+            pub(crate) fn decode(
+                number: u32,
+                fields: &$life [u8],
+            ) -> Option<Result<Self, $crate::encoding::Undecodable>> {
+                Some(match number {
+                    $($number => $crate::encoding::decode(fields)
+                        .map(|($($($field,)*)?)| Self::$variant $({ $($field),* })?),)*
+                    _ => return None,
+                })
+            }
+        }
+    };
+}
+
+pub(crate) use commands;

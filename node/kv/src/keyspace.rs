@@ -1,0 +1,10 @@
+//! The rows of a range, and the operations on them that all data types share.
+
+pub(crate) mod answer_rows;
+pub(crate) mod applier;
+pub(crate) mod draft;
+pub mod glob;
+pub mod span;
+pub mod split;
+pub mod state;
+pub mod tag;
