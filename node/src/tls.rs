@@ -19,10 +19,7 @@ use rcgen::{
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -31,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
+use transport_quic::pem::{self, PemError};
 use transport_quic::{
     ANY_NODE, CLIENT_PREFIX, CLUSTER_PREFIX, CertifiedName, ClusterId, Credentials, IdentityError,
     NODE_PREFIX, certified_name, client_name, cluster_of, node_name,
@@ -452,38 +450,24 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn read_certificates(path: &Path, remedy: &'static str) -> Result<Vec<CertificateDer<'static>>, TrustError> {
-    let text = read(path, remedy)?;
-    let found: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&text).collect();
-    let not_pem = |why: String| TrustError::NotPem {
-        path: path.to_owned(),
-        expected: "certificate",
-        why,
-    };
-    match found {
-        Ok(chain) if chain.is_empty() => Err(not_pem("no CERTIFICATE section".to_owned())),
-        Ok(chain) => Ok(chain),
-        Err(e) => Err(not_pem(e.to_string())),
-    }
+    pem::certificates(&read(path, remedy)?).map_err(|error| not_pem(path, "certificate", &error))
 }
 
 fn read_key(path: &Path, remedy: &'static str) -> Result<PrivateKeyDer<'static>, TrustError> {
     let text = read(path, remedy)?;
     warn_if_readable_by_others(path);
-    if is_encrypted(&text) {
-        return Err(TrustError::EncryptedKey(path.to_owned()));
-    }
-    PrivateKeyDer::from_pem_slice(&text).map_err(|e| TrustError::NotPem {
-        path: path.to_owned(),
-        expected: "private key",
-        why: e.to_string(),
-    })
+    pem::private_key(&text).map_err(|error| not_pem(path, "private key", &error))
 }
 
-/// Both forms of an encrypted PEM key say so in plain text.
-fn is_encrypted(key: &[u8]) -> bool {
-    String::from_utf8_lossy(key)
-        .lines()
-        .any(|line| line.contains("BEGIN ENCRYPTED") || line.ends_with("4,ENCRYPTED"))
+fn not_pem(path: &Path, expected: &'static str, error: &PemError) -> TrustError {
+    match error {
+        PemError::Encrypted => TrustError::EncryptedKey(path.to_owned()),
+        _ => TrustError::NotPem {
+            path: path.to_owned(),
+            expected,
+            why: error.to_string(),
+        },
+    }
 }
 
 fn read(path: &Path, remedy: &'static str) -> Result<Vec<u8>, TrustError> {
@@ -514,8 +498,8 @@ fn check_key(
     key: &PrivateKeyDer<'static>,
     files: &Files,
 ) -> Result<(), TrustError> {
-    match CertifiedKey::from_der(chain.to_vec(), key.clone_key(), &provider()) {
-        Ok(_) => Ok(()),
+    match pem::check_key(chain, key) {
+        Ok(()) => Ok(()),
         Err(rustls::Error::InconsistentKeys(_)) => {
             let Files { certificate, key } = files.clone();
             Err(TrustError::KeyMismatch { key, certificate })
@@ -534,10 +518,8 @@ fn check_issued(
     chain: &[CertificateDer<'static>],
     path: &Path,
 ) -> Result<(), TrustError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(ca_path, trusted)?, provider()).build();
-    let verifier = verifier.map_err(|e| unacceptable(ca_path, e.to_string()))?;
-    let outcome = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
-    explain(outcome.map(drop), ca_path, path, ("client", "clientAuth"))
+    let outcome = pem::check_issued(chain, roots(ca_path, trusted)?);
+    explain(outcome, ca_path, path, ("client", "clientAuth"))
 }
 
 /// Checks a node's certificate as whoever dials the node will.

@@ -34,7 +34,7 @@ mod lanes;
 pub mod limits;
 mod link;
 mod peer;
-mod pem;
+pub mod pem;
 mod quic;
 mod refusal;
 mod socket;

@@ -233,19 +233,19 @@ fn wrong_files_are_told_at_the_start() {
         1,
         file(&other, "certs/node-1.key"),
         "certs/node-1.key",
-        "the key is not that of the certificate",
+        "the key does not match the certificate",
     );
     refused(
         1,
         file(&other, "certs/node-1.crt"),
         "certs/node-1.crt",
-        "not of this CA",
+        "not issued by this CA",
     );
     refused(
         1,
         file(&other, "certs/ca.crt"),
         "certs/node-1.key",
-        "the key is not PEM",
+        "cannot parse the key",
     );
 
     cluster.start(2, &[], &[]);
