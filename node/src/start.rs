@@ -3,15 +3,21 @@
 mod certificates;
 mod dev;
 pub(crate) mod disk;
+mod elections;
+mod gateways;
 mod node;
 mod open_files;
+mod plan;
 mod ports;
 mod progress;
+mod readiness;
 mod runtime;
 mod signals;
 mod sinks;
 mod store_log;
+mod tasks;
 mod unjoined;
+mod wiring;
 mod workers;
 
 #[cfg(test)]
@@ -25,7 +31,8 @@ use crate::options::{CertOptions, LogFormat, LogOptions, NodeOptions, StorageOpt
 use crate::telemetry::{log, memory};
 use crate::tls::{self, Files};
 use multiraft::NodeId;
-use node::{Node, Plan};
+use node::Node;
+use plan::Plan;
 use ports::Listeners;
 use signals::{Signals, Wish};
 use std::fs::{DirBuilder, File};

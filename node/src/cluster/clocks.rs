@@ -19,7 +19,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::view::View;
 use flotilla_client::{ClockRow, ClockVerdict};
 use multiraft::host::HostClock;
-use multiraft::{Clock, GroupId, NodeId, Stamp};
+use multiraft::{Clock, GroupId, NodeId, Refusal, Stamp};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -56,6 +56,15 @@ pub(crate) fn cluster_size(cluster_file: &ClusterFile, node: NodeId) -> usize {
 /// Returns `true` if a request must wait because this node has no usable time yet, and leads `group` or may be elected.
 pub(crate) fn must_wait(expiries: &Expiries, view: &View, group: GroupId) -> bool {
     expiries.wall.is_doubtful() && view.of(group).is_some() && !view.is_led_elsewhere(group)
+}
+
+/// Returns the refusal for a request that [must wait](must_wait). Both refusals make `requests.rs` retry until
+/// the time is known or the client's deadline passes.
+pub(crate) fn refusal_while_waiting(view: &View, group: GroupId) -> Refusal {
+    match view.leads(group) {
+        Some(_) => Refusal::Overloaded,
+        None => Refusal::NotLeader(None),
+    }
 }
 
 /// Compares the clocks of the nodes that are linked.

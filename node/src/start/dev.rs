@@ -3,7 +3,8 @@
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
 use crate::options::{DEV, DevOptions, NodeOptions};
-use crate::start::node::{Node, Plan};
+use crate::start::node::Node;
+use crate::start::plan::Plan;
 use crate::start::ports::Listeners;
 use crate::start::signals::{Signals, Wish};
 use crate::start::{credentials, introduce, open_files, start_logging, store_options};

@@ -3,7 +3,7 @@
 use crate::exit::directory::refused;
 use crate::exit::{Code, Failure};
 use crate::start::make_data_dir;
-use crate::start::node::Plan;
+use crate::start::plan::Plan;
 use crate::telemetry::log;
 use crate::telemetry::metrics::Metrics;
 use multiraft::Space;

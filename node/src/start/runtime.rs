@@ -5,7 +5,7 @@ use crate::exit::{Code, Failure};
 use std::sync::mpsc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// Runs what is spawned on its handle until it is stopped or dropped.
 pub(crate) struct Runtime {
@@ -45,6 +45,12 @@ impl Runtime {
         let _ = self.stop.send(last);
         let _ = ended.recv_timeout(patience);
     }
+}
+
+/// Waits until `stopping` becomes `true`, or its sender is dropped.
+pub(super) async fn stopped(mut stopping: watch::Receiver<bool>) {
+    // An error means that the node is gone: stopped, too.
+    let _ = stopping.wait_for(|stop| *stop).await;
 }
 
 #[cfg(test)]

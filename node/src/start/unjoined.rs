@@ -15,7 +15,7 @@ use crate::exit::{Code, Failure};
 use crate::gateway::http::{self, Pages};
 use crate::gateway::page::Page;
 use crate::options::NodeOptions;
-use crate::start::node::Plan;
+use crate::start::plan::Plan;
 use crate::start::ports::{self, transport_failure};
 use crate::start::runtime::Runtime;
 use crate::telemetry::checks::{Check, Health, Kind};

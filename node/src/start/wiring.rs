@@ -1,0 +1,434 @@
+//! Connects the store, the network, the workers and the routing of requests.
+
+use crate::apply::{Audits, Expiries, Loads, Machine, Watch};
+use crate::cluster::admission::{Admission, Introduction};
+use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::clocks::{cluster_size, must_wait, refusal_while_waiting};
+use crate::cluster::cluster_file::{ClusterFile, Founding};
+use crate::cluster::fitness::Fitness;
+use crate::cluster::gossip::GossipSource;
+use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
+use crate::cluster::usage::{Notes, UsageSource};
+use crate::exit::Failure;
+use crate::gateway::resp::RespCounters;
+use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::{Fleet, NodeState, Placement};
+use crate::meta_client::{Due, Ids};
+use crate::options::NodeOptions;
+use crate::requests::{Call, CallFailed, Push, Requests, Rules, Wiring, WorkerOf};
+use crate::service::slow::SlowLog;
+use crate::start::plan::Plan;
+use crate::start::ports::transport_failure;
+use crate::start::runtime::Runtime;
+use crate::start::sinks;
+use crate::start::workers::{Frames, TracedSink, TracedStorage};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::metrics::turns::Turns;
+use crate::telemetry::stages::WriteTrace;
+use crate::view::View;
+use multiraft::host::{Host, HostClock, Intake, WorkerParts};
+use multiraft::{
+    CompletionSink, Control, Event, GroupId, InboxLimits, NodeId, Options, Outcome, RestoredGroup,
+    WorkerOptions,
+};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+use store_redb::{Opened, Store};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use transport_quic::{CallError, Config, NotSent, Sinks, Transport};
+
+/// The host's clock goes on while the machine sleeps: leases rest on that.
+const COUNTS_SUSPENSION: bool = cfg!(target_os = "linux");
+
+/// What is left of a bootstrap once its births are ordered.
+pub(super) struct Began {
+    pub(super) origin: u32,
+    pub(super) founding: Option<Founding>,
+    pub(super) here: Vec<RangeDescriptor>,
+    /// What is born in this start; None: no start will look for missing replicas again.
+    pub(super) born: Option<Vec<GroupId>>,
+}
+
+/// What runs before any gateway does.
+pub(super) struct Core {
+    pub(super) bootstrap: Began,
+    pub(super) cluster_file: Arc<ClusterFile>,
+    /// The uuid of the state file.
+    pub(super) file: u128,
+    /// What the meta group is to hear.
+    pub(super) due: Arc<Due>,
+    /// What may lack replicas.
+    pub(super) lacking: Arc<Due>,
+    pub(super) view: View,
+    pub(super) turns: Arc<Turns>,
+    pub(super) host: Host,
+    pub(super) loads: Arc<Loads>,
+    pub(super) audits: Arc<Audits>,
+    pub(super) requests: Requests,
+    pub(super) expiries: Arc<Expiries>,
+    pub(super) transport: Arc<Transport>,
+    pub(super) calls: Arc<sinks::Calls>,
+    pub(super) clients: Arc<sinks::Clients>,
+    pub(super) slow: Arc<SlowLog>,
+    pub(super) told: Told,
+    pub(super) heartbeater: Arc<Heartbeater>,
+    pub(super) store: Arc<Store>,
+    pub(super) resp_counters: Arc<RespCounters>,
+    pub(super) network: Runtime,
+}
+
+/// What the meta group told this node, for all who want to know.
+#[derive(Clone, Default)]
+pub(super) struct Told {
+    pub(super) fleet: watch::Sender<Fleet>,
+    /// What it wants moved.
+    pub(super) placement: watch::Sender<Option<Placement>>,
+    pub(super) ids: Arc<Ids>,
+    /// A node called that is not known here.
+    pub(super) strangers: Arc<Notify>,
+    /// What the other nodes told of themselves.
+    pub(super) heartbeats: watch::Sender<Heartbeats>,
+    /// What this one tells.
+    pub(super) fitness: Arc<Fitness>,
+    /// What it tells whoever decides where ranges belong.
+    pub(super) notes: Arc<Notes>,
+    /// A node of another cluster, of the same CA, that knows this one.
+    pub(super) rival: Arc<OnceLock<NodeId>>,
+}
+
+impl Told {
+    /// Whether nothing was told that speaks against this node as a leader.
+    pub(super) fn may_lead(&self, node: NodeId) -> bool {
+        let (fleet, heartbeats) = (self.fleet.borrow(), self.heartbeats.borrow());
+        let mut nodes = fleet.news.iter().flat_map(|news| &news.nodes);
+        let is_joined = nodes.any(|record| record.member.node == node && record.state == NodeState::Joined);
+        is_joined
+            && heartbeats
+                .get(&node)
+                .is_none_or(|heard| heard.condition.faults == 0)
+    }
+
+    pub(super) fn usage_source(&self, loads: &Arc<Loads>, audits: &Arc<Audits>, view: &View) -> UsageSource {
+        UsageSource {
+            loads: loads.clone(),
+            audits: audits.clone(),
+            view: view.clone(),
+            notes: self.notes.clone(),
+        }
+    }
+
+    fn gossip_source(&self, transport: &Arc<Transport>) -> GossipSource {
+        GossipSource {
+            fleet: self.fleet.subscribe(),
+            transport: Arc::downgrade(transport),
+        }
+    }
+
+    fn heartbeater(
+        &self,
+        transport: &Arc<Transport>,
+        store: &Arc<Store>,
+        cluster_file: &Arc<ClusterFile>,
+        (expiries, host_clock): (&Arc<Expiries>, HostClock),
+    ) -> Arc<Heartbeater> {
+        Arc::new(Heartbeater {
+            heard: self.heartbeats.clone(),
+            cluster_file: cluster_file.clone(),
+            transport: Arc::downgrade(transport),
+            store: Arc::downgrade(store),
+            expiries: expiries.clone(),
+            host_clock,
+            fitness: self.fitness.clone(),
+        })
+    }
+}
+
+/// Where what arrives over the network goes.
+struct Incoming {
+    intake: Intake,
+    calls: Arc<sinks::Calls>,
+    clients: Arc<sinks::Clients>,
+    strangers: Arc<Notify>,
+    rival: Arc<OnceLock<NodeId>>,
+}
+
+impl Incoming {
+    fn new(intake: &Intake, told: &Told) -> Incoming {
+        Incoming {
+            intake: intake.clone(),
+            calls: Arc::default(),
+            clients: Arc::default(),
+            strangers: told.strangers.clone(),
+            rival: told.rival.clone(),
+        }
+    }
+
+    /// Opens the port for nodes and clients.
+    fn listen(
+        &self,
+        plan: &Plan,
+        opened: &Opened,
+        origin: u32,
+        cluster_file: &Arc<ClusterFile>,
+        network: &Handle,
+    ) -> Result<Arc<Transport>, Failure> {
+        let starts = cluster_file.begin(opened.incarnation, opened.last_record)?;
+        let introduction = Introduction::of(origin, opened.file_uuid, starts);
+        let peers = peers(&plan.options, cluster_file);
+        let config = config(plan, opened.incarnation, &introduction, peers)?;
+        let sinks = self.sinks(&opened.store, origin, cluster_file);
+        Transport::start(config, network, sinks).map_err(transport_failure)
+    }
+
+    fn sinks(&self, store: &Store, origin: u32, cluster_file: &Arc<ClusterFile>) -> Sinks {
+        Sinks {
+            frames: Arc::new(Frames(self.intake.clone())),
+            calls: self.calls.clone(),
+            clients: self.clients.clone(),
+            bulk: Arc::new(self.intake.snapshots(store.staging())),
+            gate: Arc::new(Admission {
+                origin,
+                cluster_file: cluster_file.clone(),
+                strangers: self.strangers.clone(),
+                rival: self.rival.clone(),
+            }),
+        }
+    }
+}
+
+impl Core {
+    /// Starts the network and the workers.
+    pub(super) fn start(
+        plan: &Plan,
+        metrics: &Arc<Metrics>,
+        opened: Opened,
+        (bootstrap, cluster_file): (Bootstrap, Arc<ClusterFile>),
+    ) -> Result<Core, Failure> {
+        let (id, workers) = (plan.options.node_id, plan.options.workers);
+        let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
+        let network = Runtime::start(&format!("network-{}", id.0))?;
+        let intake = Intake::new(workers, InboxLimits::default());
+        let (told, view) = (Told::default(), View::default());
+        let incoming = Incoming::new(&intake, &told);
+        let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
+        let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
+        let began = order_births(&view, &intake, bootstrap);
+        let expiries = Expiries::begin(&intake.clock(), cluster_size(&cluster_file, id));
+        let (loads, audits) = (Arc::new(Loads::default()), Arc::new(Audits::default()));
+        opened.store.start(sinks_of(&intake, &transport, &traces));
+        let watch = |trace: &Arc<WriteTrace>| Watch {
+            metrics: metrics.clone(),
+            trace: trace.clone(),
+            expiries: expiries.clone(),
+            view: view.clone(),
+            loads: loads.clone(),
+            audits: audits.clone(),
+        };
+        let parts = worker_parts(&opened.store, opened.groups, &traces, id, watch);
+        let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
+        let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
+        // On the thread of the network, a request changes no thread: see docs/reference/performance.md.
+        let host = match workers {
+            1 => Host::start_on(network.handle(), to, link, parts, &options, observer),
+            _ => Host::start(to, link, parts, &options, observer),
+        };
+        let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
+        let requests = Requests::start(Wiring {
+            node: id,
+            incarnation: opened.incarnation,
+            view: view.clone(),
+            worker_of: owner(intake.clone()),
+            push: pusher(intake, expiries.clone(), view.clone()),
+            call: caller(&transport),
+            metrics: metrics.clone(),
+            slow: slow.clone(),
+            traces,
+            now: Arc::new(Instant::now),
+        });
+        let (store, time) = (Arc::new(opened.store), (&expiries, host.intake().clock()));
+        let heartbeater = told.heartbeater(&transport, &store, &cluster_file, time);
+        let usage = told.usage_source(&loads, &audits, &view);
+        let (calls, gossip) = (incoming.calls, told.gossip_source(&transport));
+        calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
+        requests.heed(rules(&cluster_file));
+        let [due, lacking] = watch_changes(&view, &audits);
+        Ok(Core {
+            bootstrap: began,
+            cluster_file,
+            file: u128::from_be_bytes(opened.file_uuid),
+            due,
+            lacking,
+            view,
+            turns,
+            host,
+            loads,
+            audits,
+            requests,
+            expiries,
+            transport,
+            calls,
+            clients: incoming.clients,
+            slow,
+            told,
+            heartbeater,
+            store,
+            resp_counters: Arc::default(),
+            network,
+        })
+    }
+}
+
+/// Queued before the first turn, so that one durable write holds all births of a worker.
+fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> Began {
+    bootstrap.here.iter().for_each(|range| view.expect(range));
+    view.learn(&bootstrap.known());
+    let born = bootstrap.births.iter().map(|birth| birth.group);
+    let born = (!bootstrap.is_confirmed).then(|| born.collect());
+    for birth in bootstrap.births {
+        intake.order(Control::Create(Box::new(birth)));
+    }
+    Began {
+        origin: bootstrap.origin,
+        founding: bootstrap.founding,
+        here: bootstrap.here,
+        born,
+    }
+}
+
+/// Ranges that change, or get another leader, are due twice: they are reported, and may lack replicas.
+fn watch_changes(view: &View, audits: &Audits) -> [Arc<Due>; 2] {
+    let due = [(); 2].map(|()| Arc::new(Due::default()));
+    let notes = due.clone();
+    view.tell(move |group, _| notes.iter().for_each(|due| due.note(group)));
+    audits.barred().keys().for_each(|group| view.end(*group));
+    due
+}
+
+/// What each worker is made of, with the trace of its writes beside its log and its machine.
+fn worker_parts(
+    store: &Store,
+    restored: Vec<RestoredGroup>,
+    traces: &[Arc<WriteTrace>],
+    node: NodeId,
+    watch: impl Fn(&Arc<WriteTrace>) -> Watch,
+) -> Vec<WorkerParts<TracedStorage, Machine>> {
+    let restored = store_redb::divide(restored, traces.len()).into_iter();
+    let parts = restored.zip(traces).enumerate().map(|(at, (restored, trace))| {
+        let storage = TracedStorage {
+            log: store.storage(at),
+            trace: trace.clone(),
+        };
+        WorkerParts {
+            storage,
+            machine: Machine::new(node, store.state(at), &restored, watch(trace)),
+            restored,
+        }
+    });
+    parts.collect()
+}
+
+/// Where the other nodes are: as the options say, else as the meta group told last, else as they were when it began.
+fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, String> {
+    if let Some(copies) = cluster_file.isolated() {
+        return copies;
+    }
+    let told = cluster_file.nodes().into_iter();
+    told.chain(options.initial_cluster.iter().cloned()).collect()
+}
+
+fn config(
+    plan: &Plan,
+    incarnation: u64,
+    introduction: &Introduction,
+    peers: BTreeMap<NodeId, String>,
+) -> Result<Config, Failure> {
+    let options = &plan.options;
+    Ok(Config {
+        credentials: plan.credentials.clone(),
+        incarnation,
+        listen: options.listen.quic,
+        peers,
+        secret: sinks::secret(&options.data_dir)?,
+        introduction: introduction.encode(),
+        options: transport_quic::Options {
+            congestion: options.network.congestion,
+            bulk_bytes_per_second: options.network.bulk_bytes_per_second,
+            ..transport_quic::Options::default()
+        },
+    })
+}
+
+/// Timeouts differ from node to node and from start to start.
+fn worker_options(options: &NodeOptions, incarnation: u64, cluster_file: &ClusterFile) -> WorkerOptions {
+    let timing = &options.raft;
+    WorkerOptions {
+        replica: Options {
+            election_timeout_min: timing.election_timeout_min,
+            election_timeout_max: timing.election_timeout_max,
+            heartbeat_interval: timing.heartbeat,
+            rests: timing.rest,
+            leases: timing.lease
+                && COUNTS_SUSPENSION
+                && cluster_file.allow_pledges(timing.election_timeout_min),
+            pledge_max: Some(cluster_file.pledge_max()),
+            kept_bytes_max: match options.storage.kept_log_bytes {
+                0 => u64::MAX,
+                bytes => bytes,
+            },
+            ..Options::default()
+        },
+        patience: timing.election_timeout_max * 2,
+        seed: incarnation << 32 | options.node_id.0,
+        ..WorkerOptions::default()
+    }
+}
+
+fn sinks_of(
+    intake: &Intake,
+    transport: &Arc<Transport>,
+    traces: &[Arc<WriteTrace>],
+) -> Vec<Arc<dyn CompletionSink>> {
+    let sink = |(at, trace): (usize, &Arc<WriteTrace>)| -> Arc<dyn CompletionSink> {
+        Arc::new(TracedSink {
+            sink: intake.sink(at, transport.clone()),
+            trace: trace.clone(),
+        })
+    };
+    traces.iter().enumerate().map(sink).collect()
+}
+
+fn owner(intake: Intake) -> WorkerOf {
+    Arc::new(move |group| intake.worker_of(group))
+}
+
+fn rules(cluster_file: &Arc<ClusterFile>) -> Rules {
+    let cluster_file = cluster_file.clone();
+    Arc::new(move |rules| cluster_file.use_rules(rules))
+}
+
+fn pusher(intake: Intake, expiries: Arc<Expiries>, view: View) -> Push {
+    Arc::new(move |group, event| match event {
+        Event::Read { ticket, .. } | Event::Propose { ticket, .. } if must_wait(&expiries, &view, group) => {
+            ticket.answer(Outcome::Refused(refusal_while_waiting(&view, group)));
+        }
+        event => intake.submit(group, [event]),
+    })
+}
+
+fn caller(transport: &Arc<Transport>) -> Call {
+    let transport = Arc::downgrade(transport);
+    Arc::new(move |to, request, done| {
+        let Some(transport) = transport.upgrade() else {
+            return done(Err(CallFailed::NoLink));
+        };
+        transport.call(to, request, |answered| {
+            done(answered.map_err(|error| match error {
+                CallError::NotSent(NotSent::NoLink) => CallFailed::NoLink,
+                CallError::NotSent(NotSent::Full | NotSent::TooLong) => CallFailed::Full,
+                CallError::LinkLost => CallFailed::Lost,
+            }));
+        });
+    })
+}
