@@ -1,18 +1,19 @@
 //! The store as the disk of `multiraft::node::Builder`: a directory with the store's two files, and the node's roster in a third.
 
 use crate::error::OpenError;
-use crate::files::{Files, sync_name};
 use crate::options::{ClusterId, Identity, Options};
-use crate::state::WorkerState;
-use crate::storage::WorkerStorage;
+use crate::recovery::files::{Files, sync_name};
 use crate::store::Store;
+use crate::worker::raft_storage::WorkerStorage;
+use crate::worker::state::WorkerState;
 use bytes::Bytes;
 use multiraft::parts::{Cause, OpenStorage, Opened, Owner, Rows, Storage, Visit};
 use multiraft::{CompletionSink, CutId, EntryId, GroupId, RaftStorage, ReplicaId, SnapshotStaging};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 /// Its bytes, then their CRC-32, little endian.
 const ROSTER: &str = "roster";

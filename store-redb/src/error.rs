@@ -152,6 +152,20 @@ impl OpenError {
     }
 }
 
+/// Why no record was added. The log is as it was.
+#[derive(Debug, thiserror::Error)]
+pub enum AmendError {
+    /// The file does not open for writing.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// All of it must fit into one record, which is at most 16 MiB long, and no longer than an eighth of the log's ring.
+    #[error("the changes are longer than one record of the log")]
+    TooLong,
+    /// The ring holds too much that no checkpoint has.
+    #[error("the log is full: start this node, and stop it after its next two checkpoints")]
+    Full,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,25 +4,26 @@
 //! Almost everything stored has a checksum, which random bytes never match; so each decoder also gets its bytes with
 //! the right checksum put in: what a bug of an older version could have written.
 
-use crate::codec::{put_bytes, put_entry, put_membership, read_entry, seal_entry};
-use crate::group_log::Row;
-use crate::header::{Header, Position, Remembered, Slot as HeaderSlot, seal_header};
+use crate::database::tables::{seal, unseal};
+use crate::format::codec::{put_bytes, put_entry, put_membership, read_entry, seal_entry};
+use crate::format::header::{Header, IdentityRow, Position, Slot as HeaderSlot, seal_header};
+use crate::format::slot::Slot;
+use crate::format::span::Places;
 use crate::limits::BLOCK_BYTES;
-use crate::options::{ClusterId, Identity};
-use crate::record::{
-    Born, Event, HEADER_BYTES, Installed, Op, Record, RecordHeader, parse, seal_record_header,
+use crate::log::index::Row;
+use crate::log::record::{
+    BirthEvent, Event, HEADER_BYTES, InstallEvent, Op, Record, RecordHeader, parse, seal_record_header,
 };
+use crate::options::{ClusterId, Identity};
 use crate::runs::fuzzing::legacy_row;
-pub use crate::runs::fuzzing::{runs, runs_seeds};
-use crate::slot::Slot;
-use crate::span::Places;
-use crate::tables::{seal, unseal};
 use bytes::Bytes;
 use multiraft::{
     Birth, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Install, Life, Membership, NodeId, Payload,
     ReplicaId, Split, StagingId, Stamp, Term, Tombstone, WriteId,
 };
 use std::sync::Arc;
+
+pub use crate::runs::fuzzing::{runs, runs_seeds};
 
 /// Starts the checksums of records here.
 const SALT: u64 = 7;
@@ -92,10 +93,10 @@ pub fn header(data: &[u8]) -> bool {
 
 /// The row in which the state file says whose it is.
 pub fn identity(data: &[u8]) -> bool {
-    let Ok(Ok(remembered)) = Remembered::decode(data) else {
+    let Ok(Ok(remembered)) = IdentityRow::decode(data) else {
         return false;
     };
-    let again = Remembered::decode(&remembered.encode());
+    let again = IdentityRow::decode(&remembered.encode());
     assert_eq!(
         again,
         Ok(Ok(remembered)),
@@ -178,12 +179,12 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
         descriptor: Bytes::new(),
     };
     let born = |split| {
-        Event::Born(Born {
+        Event::Born(BirthEvent {
             birth: birth(split),
             places: Arc::clone(&places),
         })
     };
-    let installed = Event::Installed(Installed {
+    let installed = Event::Installed(InstallEvent {
         install,
         places: Arc::clone(&places),
         worker: 0,
@@ -253,7 +254,7 @@ pub fn header_seeds() -> Vec<Vec<u8>> {
 
 /// Identity rows.
 pub fn identity_seeds() -> Vec<Vec<u8>> {
-    let remembered = Remembered {
+    let remembered = IdentityRow {
         identity: owner(),
         file_uuid: [9; 16],
         salt: SALT,

@@ -3,86 +3,68 @@
 //! and assumptions about the medium: `DESIGN.md` beside this crate's manifest.
 //!
 //! [`Directory`] is all that `multiraft::node::Builder` needs of it.
+//!
+//! # Source layout
+//!
+//! Each module depends only on modules that are listed before it.
+//!
+//! 1. `limits`, `error`, `options`, `locks` and `seeded` have constants, settings and small helpers.
+//! 2. `disk` abstracts the medium, and `format` has the basic encodings.
+//! 3. `database` is the redb file, and `runs` stores the applied state in it.
+//! 4. `log` and `state` have the data structures of the log and of the state in memory.
+//! 5. `scrub` verifies stored bytes against their checksums.
+//! 6. `engine` owns all of these parts and runs the background work.
+//! 7. `snapshot` and `worker` have the handles that callers use.
+//! 8. `recovery` opens the files, and `store` starts and stops the threads.
+//! 9. `directory` adapts the store to multiraft's builder, and `inspect` works on a stopped store.
 
-mod amend;
-mod checkpoint;
-mod codec;
-mod commit;
-mod committer;
-mod convert;
-mod direct;
+mod database;
 mod directory;
 mod disk;
 mod engine;
 mod error;
-mod fetcher;
-mod files;
-mod flush;
+mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod gaps;
-mod group_log;
-mod guard;
-mod header;
-mod install;
-mod lifecycle;
+mod inspect;
 mod limits;
-mod loads;
-mod log_file;
-mod memory;
-mod merge;
-mod offline;
-mod one_disk;
+mod locks;
+mod log;
 mod options;
-mod order;
-mod overlay;
-mod pages;
-mod pair;
-mod record;
-mod recover;
-mod ring;
-mod room;
+mod recovery;
 mod runs;
-mod scan;
 mod scrub;
 mod seeded;
-mod slot;
 mod snapshot;
-mod space;
-mod span;
 mod state;
-mod state_file;
-mod statistics;
-mod storage;
 mod store;
-mod stream;
-mod sweep;
-mod system;
-mod tables;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod upkeep;
+mod worker;
 
-pub use amend::AmendError;
+pub use database::tables::Head;
 pub use directory::Directory;
 pub use disk::{Disk, DiskSpace, Disks, FileDisk};
-pub use error::{ExitReason, Fatal, OpenError, StoreFile, exit_process};
-pub use files::Files;
-pub use install::{Rows, Staging};
-pub use offline::{Cell, Cells, Offline, Section, Take};
+pub use engine::statistics::RunStats;
+pub use error::{AmendError, ExitReason, Fatal, OpenError, StoreFile, exit_process};
+pub use inspect::offline::{Cell, Cells, Offline, Section, Take};
+pub use log::index::lifecycle::SplitOutcome;
 pub use options::{
     ClusterId, CommitSample, CommitTap, Entropy, Identity, Options, ScrubTap, Scrubbed, SpaceTap,
     system_entropy,
 };
-pub use snapshot::{Aborted, NoSnapshot, Snapshot};
-#[allow(deprecated)]
-pub use state::Child;
-pub use state::{KeySpan, SplitOutcome, Visit, VisitHeads, WorkerState};
-pub use statistics::RunStats;
-pub use storage::WorkerStorage;
-pub use store::{Closed, Opened, Stats, Store, divide, worker_of};
-pub use tables::Head;
+pub use recovery::files::Files;
+pub use snapshot::incoming::Staging;
+pub use snapshot::outgoing::{Aborted, NoSnapshot, Snapshot};
+pub use state::assignment::{divide, worker_of};
+pub use state::stagings::Rows;
+pub use store::{Closed, Opened, Stats, Store};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::SimDisk;
+pub use worker::raft_storage::WorkerStorage;
+pub use worker::scan::{Visit, VisitHeads};
+#[allow(deprecated)]
+pub use worker::state::Child;
+pub use worker::state::{KeySpan, WorkerState};

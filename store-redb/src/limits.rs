@@ -134,7 +134,7 @@ pub(crate) const SPARE_BUFFERS_MAX: usize = 4;
 pub(crate) const RESERVE_SHARE: u64 = 8;
 
 /// A checkpoint starts when a `CUT_SHARE`th of the ring was written since the last one. Two such intervals are live
-/// at any time (see `checkpoint`), so this leaves half of the ring for what arrives while a checkpoint runs.
+/// at any time (see `engine/checkpoint.rs`), so this leaves half of the ring for what arrives while a checkpoint runs.
 pub(crate) const CUT_SHARE: u64 = 4;
 
 /// Snapshots that may be staged at the same time.
@@ -231,3 +231,14 @@ const _: () = assert!(
     CUT_SHARE >= 3,
     "two intervals and the records that arrive during a checkpoint"
 );
+
+/// Where the two slots of the log's header lie. The state is shorter than this.
+pub(crate) const LOG_AT: u64 = 1 << 40;
+
+/// Where the log's ring begins.
+pub(crate) const LOG_RING_AT: u64 = LOG_AT + (1 << 20);
+
+/// Where the log's room ends.
+pub(crate) const MARKER_AT: u64 = LOG_AT + (1 << 39);
+
+const _: () = assert!(LOG_AT + RING_AT <= LOG_RING_AT && LOG_RING_AT + RING_BYTES_MAX <= MARKER_AT);

@@ -6,11 +6,11 @@ use crate::limits::{
     SCRUB_INTERVAL, SCRUB_RATE, SEGMENT_BYTES_MIN, SEGMENTS, SNAPSHOT_SECONDS,
 };
 use multiraft::{NodeId, Space};
-use std::fmt;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// The id minted into the cluster's CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,27 +1,27 @@
 //! The public face: opens a store, starts its threads, hands out the workers' parts, stops cleanly.
 
-use crate::committer::Committed;
-use crate::convert::{convert, rehearse};
+use crate::database::tables::open_error;
 use crate::disk::{Disk, Disks};
-use crate::engine::{Engine, lock};
+use crate::engine::Engine;
+use crate::engine::committer::CommitStep;
+use crate::engine::statistics::RunStats;
 use crate::error::OpenError;
-use crate::files::Files;
-use crate::install::Staging;
-use crate::limits::{GRACE, GRACE_LOOK};
-use crate::log_file::length_of;
-use crate::one_disk::{MARKER_AT, split};
+use crate::limits::{GRACE, GRACE_LOOK, MARKER_AT};
+use crate::locks::lock;
+use crate::log::file::length_of;
 use crate::options::{Identity, Options};
-use crate::pair::remember_stop;
-use crate::record::RECORD_OVERHEAD_MAX;
-use crate::recover::{Recovered, open_error};
-use crate::snapshot::{NoSnapshot, Snapshot};
-use crate::state::WorkerState;
-use crate::statistics::RunStats;
-use crate::storage::WorkerStorage;
-use crate::stream::Door;
+use crate::recovery::convert::{convert, rehearse};
+use crate::recovery::files::Files;
+use crate::recovery::one_disk::split;
+use crate::recovery::pair::remember_stop;
+use crate::recovery::replay::Recovery;
+use crate::snapshot::incoming::Staging;
+use crate::snapshot::outgoing::{NoSnapshot, Snapshot};
+use crate::snapshot::stream::StagingHandle;
+use crate::worker::raft_storage::WorkerStorage;
+use crate::worker::state::WorkerState;
 use multiraft::{CompletionSink, GroupId, RestoredGroup, SnapshotStaging, Space};
 use redb::Database;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -104,28 +104,6 @@ pub struct Stats {
     pub scrub_ended: u64,
 }
 
-/// The worker that owns a group, unless it is restored after another one.
-pub fn worker_of(group: GroupId, workers: usize) -> usize {
-    usize::try_from(group.0 % workers as u64).expect("less than a usize")
-}
-
-/// Which worker's memtables hold which group: one whose state another one's replay makes is with that one.
-pub fn divide(groups: Vec<RestoredGroup>, workers: usize) -> Vec<Vec<RestoredGroup>> {
-    let parents: BTreeMap<GroupId, GroupId> = groups
-        .iter()
-        .filter_map(|found| Some((found.group, found.after?)))
-        .collect();
-    let mut divided: Vec<Vec<RestoredGroup>> = (0..workers).map(|_| Vec::new()).collect();
-    for found in groups {
-        let mut elder = found.group;
-        while let Some(parent) = parents.get(&elder) {
-            elder = *parent;
-        }
-        divided[worker_of(elder, workers)].push(found);
-    }
-    divided
-}
-
 impl Store {
     /// Opens or creates the store whose state file is `path`; see [`Files::beside`] for its log. Where there is no such file a new
     /// store begins, and a `path.log` that is left over becomes `path.log.old`.
@@ -145,7 +123,7 @@ impl Store {
     pub fn open_disks(disks: &Disks, identity: Identity, options: Options) -> Result<Opened, OpenError> {
         options.check().map_err(OpenError::Options)?;
         convert(disks, identity, &options)?;
-        Store::begin(Recovered::find(disks, identity, &options)?, options)
+        Store::begin(Recovery::find(disks, identity, &options)?, options)
     }
 
     /// The same on one disk, which must be able to have holes: the log lies at 1 TiB, and the state may not grow beyond that.
@@ -158,11 +136,11 @@ impl Store {
         Store::open_disks(&split(disk)?, identity, options)
     }
 
-    fn begin(recovered: Recovered, options: Options) -> Result<Opened, OpenError> {
+    fn begin(recovered: Recovery, options: Options) -> Result<Opened, OpenError> {
         let (engine, groups) = recovered.begin(options)?;
         engine.look_at_space();
         let incarnation = engine.incarnation;
-        let file_uuid = engine.log.header().file_uuid;
+        let file_uuid = engine.log.file.header().file_uuid;
         let last_record = engine.last_record();
         let store = Store {
             engine: Arc::new(engine),
@@ -204,12 +182,12 @@ impl Store {
 
     /// The record that gathers is being written from now on: what is submitted next goes into another one.
     pub fn seal(&self) {
-        lock(&self.engine.queue).seal();
+        lock(&self.engine.log.queue).seal();
     }
 
     /// Makes the oldest waiting record durable. False: nothing waits, or the ring is full.
     pub fn commit_once(&self) -> bool {
-        self.engine.commit_once() == Committed::One
+        self.engine.commit_once() == CommitStep::One
     }
 
     /// Writes the checkpoint for which all workers froze. False: there is none.
@@ -250,7 +228,7 @@ impl Store {
 
     /// The way in for snapshots that arrive as bytes, as [`WorkerStorage`] gives them out. It does not keep the store open.
     pub fn staging(&self) -> Arc<dyn SnapshotStaging> {
-        Arc::new(Door(Arc::downgrade(&self.engine)))
+        Arc::new(StagingHandle(Arc::downgrade(&self.engine)))
     }
 
     /// Begins to read a group's state as of its last durable checkpoint.
@@ -296,7 +274,7 @@ impl Store {
     /// stopped; blocks.
     pub fn close(self) -> Closed {
         self.stop_threads();
-        while self.engine.commit_once() == Committed::One {}
+        while self.engine.commit_once() == CommitStep::One {}
         let is_complete = self.engine.final_checkpoint();
         self.engine.close_files();
         if is_complete {
@@ -326,7 +304,7 @@ impl Store {
     /// Returns how long a batch has been waiting without any write of the log finishing, or `None` if no batch waits. The time keeps
     /// growing while the disk hangs or the log stays full.
     pub fn log_wait(&self) -> Option<Duration> {
-        lock(&self.engine.queue)
+        lock(&self.engine.log.queue)
             .waiting_since
             .map(|since| since.elapsed())
     }
@@ -336,7 +314,7 @@ impl Store {
         let counters = &self.engine.counters;
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (ring_used_bytes, ring_bytes) = {
-            let state = lock(&self.engine.ring);
+            let state = lock(&self.engine.log.ring);
             (state.ring.used(), state.ring.capacity())
         };
         Stats {
@@ -401,12 +379,8 @@ impl Drop for Store {
 }
 
 impl Engine {
-    pub(crate) fn payload_bytes_max(&self) -> usize {
-        self.record_bytes_max() - RECORD_OVERHEAD_MAX
-    }
-
     fn last_record(&self) -> u64 {
-        lock(&self.index).durable.sequence - 1
+        lock(&self.log.index).durable.sequence - 1
     }
 
     /// redb closes its file, then the log says so.
@@ -435,31 +409,8 @@ impl Engine {
             Err(_) if is_short => return,
             Err(error) => self.write_failed("close the state file", &error),
         }
-        if let Err(error) = self.log.update(|header| header.is_closed = true) {
+        if let Err(error) = self.log.file.update(|header| header.is_closed = true) {
             self.write_failed("close the log", &error);
-        }
-    }
-
-    /// The filler's thread: the ring's next segment is filled before the head reaches it.
-    fn fill_until_stopped(&self) {
-        loop {
-            let ready = {
-                let mut state = lock(&self.ring);
-                while !state.ring.grows_soon(self.options.segment_bytes) {
-                    if self.is_stopping() {
-                        return;
-                    }
-                    state = self
-                        .ring_changed
-                        .wait(state)
-                        .unwrap_or_else(PoisonError::into_inner);
-                }
-                state.ring.ready()
-            };
-            if self.is_stopping() {
-                return;
-            }
-            self.fill_once(ready, &|| self.is_stopping());
         }
     }
 }

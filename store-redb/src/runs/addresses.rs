@@ -1,105 +1,18 @@
-//! Reads blocks at their addresses in the state file, past redb. Such a read copies 4 KiB instead of a page of 16 KiB, and it
-//! can fail instead of waiting for the disk. A worker therefore reads the blocks that the system has cached by itself.
-//!
-//! Addresses are only hints. They are found in redb's branch pages at first use, and are never stored. redb moves a row when
-//! it rewrites a leaf that the row shares with others, and the old place may then hold anything. The checksum of a block
-//! covers its object and its offset, so the reader notices that. It then reads through redb, which alone reports damage.
+//! Remembers the offsets in the state file at which the pages of an object were last found. `by_address.rs`
+//! finds and uses them.
 
-use super::block::Block;
-use super::extent::{Object, PAGE_NUMBER_BITS};
-use super::objects::{Access, Runs};
-use crate::codec::Malformed;
-use crate::pages::Commit;
-use crate::seeded::{self, RunBug};
-use crate::tables::{Broken, PAGES};
-use redb::TableHandle;
-use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// No page has this address, because redb's header lies there.
-const UNKNOWN: u64 = 0;
+pub(super) const UNKNOWN: u64 = 0;
 
 /// The offsets in the state file at which the pages of an object were last found.
 #[derive(Debug, Default)]
-pub(super) struct Addresses(OnceLock<Box<[AtomicU64]>>);
+pub(super) struct Addresses(pub(super) OnceLock<Box<[AtomicU64]>>);
 
 impl Addresses {
-    fn get(&self, page: usize) -> Option<u64> {
+    pub(super) fn get(&self, page: usize) -> Option<u64> {
         Some(self.0.get()?.get(page)?.load(Ordering::Relaxed)).filter(|address| *address != UNKNOWN)
-    }
-}
-
-/// Treats wrong bytes, and a read past the end of the file, as a wrong hint.
-fn unless_corrupt<T>(read: Result<Option<T>, Broken>) -> Result<Option<T>, Broken> {
-    match read {
-        Err(Broken::Corrupt(_)) => Ok(None),
-        other => other,
-    }
-}
-
-impl Runs {
-    /// Returns the block at `place` of an object, or `None` if the caller must read it through redb. With
-    /// [`Access::CacheOnly`], it does not wait for the disk. It fails only if the disk does.
-    pub(super) fn read_direct(
-        &self,
-        object: &Object,
-        place: Range<usize>,
-        access: Access,
-    ) -> Result<Option<Block>, Broken> {
-        let block = unless_corrupt(self.read_at_addresses(object, place.clone(), access))?;
-        if block.is_some() || access == Access::CacheOnly {
-            return Ok(block);
-        }
-        if !seeded::is_on(RunBug::TrustsAddresses) || object.addresses.0.get().is_none() {
-            unless_corrupt(self.locate(object).map(Some))?;
-        }
-        unless_corrupt(self.read_at_addresses(object, place, access))
-    }
-
-    /// Returns `None` if an address is unknown, or if the read would wait although it may not.
-    fn read_at_addresses(
-        &self,
-        object: &Object,
-        place: Range<usize>,
-        access: Access,
-    ) -> Result<Option<Block>, Broken> {
-        let mut stored = vec![0; place.len()];
-        for (page, within, at) in object.pieces(place.clone()) {
-            let Some(address) = object.addresses.get(page) else {
-                return Ok(None);
-            };
-            let (offset, out) = (address + within.start as u64, &mut stored[at..][..within.len()]);
-            if access != Access::CacheOnly {
-                self.file.read_at(offset, out)?;
-            } else if !self.file.read_cached(offset, out) {
-                return Ok(None);
-            }
-        }
-        Ok(Some(Block::decode_owned(object.id, place.start, stored)?))
-    }
-
-    /// Finds the addresses of all pages of an object in the last durable commit.
-    fn locate(&self, object: &Object) -> Result<(), Broken> {
-        // redb does not reuse the pages of a later commit while the transaction of this view is open.
-        let _pinned = self.view()?;
-        let header = self.file.head().bytes;
-        let commit = Commit::decode(&header.ok_or(Malformed("redb's header is being written"))?)?;
-        let (bytes, first) = (object.bytes as usize, object.id << PAGE_NUMBER_BITS);
-        let pages = bytes.div_ceil(object.page_bytes);
-        let length_of = |key: u64| {
-            object
-                .page_bytes
-                .min(bytes - (key - first) as usize * object.page_bytes)
-        };
-        let read = |offset: u64, out: &mut [u8]| Ok(self.file.read_at(offset, out)?);
-        let table = commit.table::<Broken>(PAGES.name(), &read)?;
-        let found = commit.locate_values(table, first..first + pages as u64, length_of, &read)?;
-        let unknown = || (0..pages).map(|_| AtomicU64::new(UNKNOWN)).collect();
-        let addresses = object.addresses.0.get_or_init(unknown);
-        for (key, address) in found {
-            addresses[(key - first) as usize].store(address, Ordering::Relaxed);
-        }
-        Ok(())
     }
 }

@@ -8,7 +8,7 @@
 
 use super::geometry::BLOCK_BYTES_MAX;
 use super::range::{KeyRange, shared_bytes};
-use crate::codec::{Malformed, Reader, pair_checksum, put_varint};
+use crate::format::codec::{Malformed, Reader, pair_checksum, put_varint};
 use bytes::Buf;
 use std::ops::Range;
 

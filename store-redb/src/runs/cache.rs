@@ -1,7 +1,7 @@
 //! The cache of verified blocks and large values. It evicts by second chance: an entry that was used since the last pass
 //! stays for another one.
 
-use crate::engine::lock;
+use crate::locks::lock;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Mutex;
 

@@ -1,43 +1,19 @@
 //! Walks over a range of stored keys in either direction, and yields the newest row of each key. Tombstones are yielded,
 //! too: scans learn gaps from them, and merges may have to keep them.
 
+use super::Runs;
+use super::access::{Access, Depth, ReadError};
 use super::block::{Block, Value};
 use super::extent::Extent;
 use super::legacy::{Legacy, LegacyCursor};
-use super::lookup::Depth;
-use super::objects::{Access, ReadError, Runs};
-use super::range::KeyRange;
+use super::range::{Direction, KeyRange};
 use super::version::{Run, Version};
-use crate::tables::{Broken, Head};
+use crate::database::tables::{Head, StorageFailure};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// A bulk reader reads this many bytes of an extent at a time.
 const READ_AHEAD_BYTES: usize = 256 << 10;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Direction {
-    Forward,
-    Backward,
-}
-
-impl Direction {
-    /// Takes the next item from the end at which a walk in this direction begins.
-    pub(crate) fn next<I: DoubleEndedIterator>(self, items: &mut I) -> Option<I::Item> {
-        match self {
-            Direction::Forward => items.next(),
-            Direction::Backward => items.next_back(),
-        }
-    }
-
-    /// Compares two keys by the order in which a walk in this direction meets them.
-    pub(crate) fn order(self, one: &[u8], two: &[u8]) -> std::cmp::Ordering {
-        match self {
-            Direction::Forward => one.cmp(two),
-            Direction::Backward => two.cmp(one),
-        }
-    }
-}
 
 /// The settings that all sources of a cursor share.
 struct Walk {
@@ -92,7 +68,7 @@ impl RunCursor {
         }
     }
 
-    fn read_ahead(&mut self, runs: &Runs, number: usize) -> Result<Arc<Block>, Broken> {
+    fn read_ahead(&mut self, runs: &Runs, number: usize) -> Result<Arc<Block>, StorageFailure> {
         let extent = &self.run.parts[self.part].extent;
         let summary = runs.summary(extent, Access::Bulk)?;
         let (place, rest) = (

@@ -2,19 +2,20 @@
 //!
 //! The order of two runs matters only for keys that both contain. Every edit keeps that order.
 
-use super::objects::{Access, Runs};
+use super::Runs;
+use super::access::Access;
 use super::policy::Choice;
 use super::range::KeyRange;
 use super::version::{Part, Partition, Run, Version};
 use super::writer::NewExtent;
-use crate::tables::Broken;
+use crate::database::tables::StorageFailure;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Part {
     /// Returns the rows of this part that lie in `range`, or `None` if the two do not overlap.
-    fn narrowed(&self, runs: &Runs, range: &KeyRange) -> Result<Option<Part>, Broken> {
+    fn narrowed(&self, runs: &Runs, range: &KeyRange) -> Result<Option<Part>, StorageFailure> {
         let Some(keys) = self.keys.overlap(range) else {
             return Ok(None);
         };
@@ -34,7 +35,12 @@ impl Part {
 
 impl Partition {
     /// Returns the rows of this partition that lie in `ranges`, as a partition with these `keys`.
-    fn narrowed(&self, runs: &Runs, ranges: &[KeyRange], keys: KeyRange) -> Result<Partition, Broken> {
+    fn narrowed(
+        &self,
+        runs: &Runs,
+        ranges: &[KeyRange],
+        keys: KeyRange,
+    ) -> Result<Partition, StorageFailure> {
         let mut narrowed = Partition {
             keys,
             runs: Vec::new(),
@@ -82,7 +88,7 @@ impl Partition {
 
 impl Version {
     /// Adds extents that are in key order, and newer than all rows of this version.
-    pub(crate) fn add(&mut self, runs: &Runs, extents: &[NewExtent]) -> Result<(), Broken> {
+    pub(crate) fn add(&mut self, runs: &Runs, extents: &[NewExtent]) -> Result<(), StorageFailure> {
         for partition in &mut self.partitions {
             let first = extents.partition_point(|new| new.extent.keys.end <= partition.keys.start);
             let end = extents.partition_point(|new| new.extent.keys.start < partition.keys.end);
@@ -99,7 +105,7 @@ impl Version {
     }
 
     /// Makes `key` the start of a partition.
-    pub(crate) fn split_at(&mut self, runs: &Runs, key: &Bytes) -> Result<(), Broken> {
+    pub(crate) fn split_at(&mut self, runs: &Runs, key: &Bytes) -> Result<(), StorageFailure> {
         let at = self.position_of(key);
         let whole = Arc::clone(&self.partitions[at]);
         if whole.keys.start < key && key < &whole.keys.end {
@@ -138,7 +144,7 @@ impl Version {
     }
 
     /// Returns about how many bytes the rows in `range` take in the runs.
-    pub(crate) fn bytes_in(&self, runs: &Runs, range: &KeyRange) -> Result<u64, Broken> {
+    pub(crate) fn bytes_in(&self, runs: &Runs, range: &KeyRange) -> Result<u64, StorageFailure> {
         let partitions = self.partitions[self.partitions_in(range)].iter();
         let narrowed =
             partitions.map(|whole| whole.narrowed(runs, std::slice::from_ref(range), whole.keys.clone()));
@@ -146,7 +152,7 @@ impl Version {
     }
 
     /// Removes all rows in `range` from the runs.
-    pub(crate) fn remove(&mut self, runs: &Runs, range: &KeyRange) -> Result<(), Broken> {
+    pub(crate) fn remove(&mut self, runs: &Runs, range: &KeyRange) -> Result<(), StorageFailure> {
         let positions = self.partitions_in(range);
         for partition in &mut self.partitions[positions] {
             let kept = partition.keys.without(vec![range.clone()]);
@@ -165,7 +171,7 @@ impl Version {
         choice: &Choice,
         end: &Bytes,
         output: &[NewExtent],
-    ) -> Result<(), Broken> {
+    ) -> Result<(), StorageFailure> {
         let merged = &choice.partition;
         let added_garbage = self
             .partition_of(&merged.keys.start)

@@ -8,8 +8,8 @@
 use super::addresses::Addresses;
 use super::index::Summary;
 use super::range::KeyRange;
-use crate::codec::{Malformed, Reader, put_bytes, put_varint};
-use crate::engine::lock;
+use crate::format::codec::{Malformed, Reader, put_bytes, put_varint};
+use crate::locks::lock;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

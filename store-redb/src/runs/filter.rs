@@ -1,7 +1,7 @@
 //! The Bloom filter of an extent. With it, the write of a new key reads no block. All probes of a key lie in one cache
 //! line.
 
-use crate::codec::Malformed;
+use crate::format::codec::Malformed;
 
 const LINE_BYTES: usize = 64;
 const BITS_PER_KEY: usize = 12;

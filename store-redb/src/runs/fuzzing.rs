@@ -8,7 +8,7 @@ use super::legacy::stored;
 use super::manifest::Extents;
 use super::range::KeyRange;
 use super::version::Partition;
-use crate::codec::Reader;
+use crate::format::codec::Reader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@
 use super::block::{append_checksum, verified};
 use super::filter::Filter;
 use super::range::{KeyRange, shared_bytes};
-use crate::codec::{Malformed, Reader, put_bytes, put_varint};
+use crate::format::codec::{Malformed, Reader, put_bytes, put_varint};
 use std::ops::Range;
 
 #[derive(Debug)]

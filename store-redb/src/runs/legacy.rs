@@ -1,15 +1,14 @@
 //! The rows of formats 1 and 2: one row of the table `data` for each key, with values above 2 KiB cut into `chunks`.
 //! Nothing is added to these tables. Merges move their rows into runs in key order, and delete what they have moved.
 
-use super::cursor::Direction;
-use super::lookup::Depth;
-use super::objects::{Access, ReadError, Runs};
-use super::range::KeyRange;
-use crate::codec::{Malformed, Reader};
-use crate::commit::{ReadHold, Reading};
-use crate::engine::lock;
-use crate::order::Order;
-use crate::tables::{Broken, CHUNKS, DATA, Head, unseal};
+use super::Runs;
+use super::access::{Access, Depth, ReadError};
+use super::range::{Direction, KeyRange};
+use crate::database::order::Order;
+use crate::database::reading::{ReadHold, Reading};
+use crate::database::tables::{CHUNKS, DATA, Head, StorageFailure, unseal};
+use crate::format::codec::{Malformed, Reader};
+use crate::locks::lock;
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableTable, WriteTransaction};
 use std::sync::Arc;
@@ -27,16 +26,16 @@ pub(crate) struct Legacy {
 }
 
 /// The content of a row of `data`.
-pub(super) enum Stored<'a> {
+pub(super) enum LegacyValue<'a> {
     Inline(&'a [u8]),
     Chunked { length: usize, chunks: u32 },
 }
 
-pub(super) fn stored<'a>(key: &[u8], row: &'a [u8]) -> Result<Stored<'a>, Malformed> {
+pub(super) fn stored<'a>(key: &[u8], row: &'a [u8]) -> Result<LegacyValue<'a>, Malformed> {
     let mut reader = Reader::new(unseal(key, row)?);
     match reader.byte()? {
-        INLINE => Ok(Stored::Inline(reader.rest())),
-        CHUNKED => Ok(Stored::Chunked {
+        INLINE => Ok(LegacyValue::Inline(reader.rest())),
+        CHUNKED => Ok(LegacyValue::Chunked {
             length: usize::try_from(reader.varint()?).map_err(|_| Malformed("a value's length"))?,
             chunks: u32::try_from(reader.varint()?).map_err(|_| Malformed("a value's chunks"))?,
         }),
@@ -46,7 +45,7 @@ pub(super) fn stored<'a>(key: &[u8], row: &'a [u8]) -> Result<Stored<'a>, Malfor
 
 impl Legacy {
     /// Opens the tables. Returns `None` if no row is left.
-    pub(crate) fn open(transaction: &Reading) -> Result<Option<Arc<Legacy>>, Broken> {
+    pub(crate) fn open(transaction: &Reading) -> Result<Option<Arc<Legacy>>, StorageFailure> {
         let data = transaction.open_table(DATA)?;
         let Some((key, row)) = data.first()? else {
             return Ok(None);
@@ -64,7 +63,7 @@ impl Legacy {
     }
 
     /// Deletes the rows before `end`. A chunk of theirs may sort after `end`, and is then deleted by a later call.
-    pub(crate) fn delete_before(transaction: &WriteTransaction, end: &[u8]) -> Result<u64, Broken> {
+    pub(crate) fn delete_before(transaction: &WriteTransaction, end: &[u8]) -> Result<u64, StorageFailure> {
         let mut bytes = 0;
         for table in [DATA, CHUNKS] {
             transaction
@@ -80,7 +79,7 @@ impl Legacy {
         Ok(bytes)
     }
 
-    pub(super) fn get(&self, key: &[u8], depth: Depth) -> Result<Option<Head>, Broken> {
+    pub(super) fn get(&self, key: &[u8], depth: Depth) -> Result<Option<Head>, StorageFailure> {
         match self.data.get(key)? {
             None => self.check_absent(key).map(|()| None),
             Some(row) => self.value(key, row.value(), depth).map(Some),
@@ -88,7 +87,7 @@ impl Legacy {
     }
 
     /// redb does not verify what it reads. If a key is missing, one of its neighbours may be that row with a damaged key.
-    fn check_absent(&self, key: &[u8]) -> Result<(), Broken> {
+    fn check_absent(&self, key: &[u8]) -> Result<(), StorageFailure> {
         if let Some(row) = self.data.range(..key)?.next_back() {
             let (found, row) = row?;
             Order::within(&[], Some(key)).pass(found.value())?;
@@ -105,11 +104,11 @@ impl Legacy {
     }
 
     /// Verifies a row of `data`, and gathers its chunks.
-    fn value(&self, key: &[u8], row: &[u8], depth: Depth) -> Result<Head, Broken> {
+    fn value(&self, key: &[u8], row: &[u8], depth: Depth) -> Result<Head, StorageFailure> {
         let (length, chunks) = match stored(key, row)? {
-            Stored::Inline(value) => return Ok(Bytes::copy_from_slice(value).into()),
-            Stored::Chunked { length, chunks } if depth == Depth::Head => (length, chunks.min(1)),
-            Stored::Chunked { length, chunks } => (length, chunks),
+            LegacyValue::Inline(value) => return Ok(Bytes::copy_from_slice(value).into()),
+            LegacyValue::Chunked { length, chunks } if depth == Depth::Head => (length, chunks.min(1)),
+            LegacyValue::Chunked { length, chunks } => (length, chunks),
         };
         let mut value = Vec::new();
         for number in 0..chunks {
@@ -178,7 +177,7 @@ impl LegacyCursor {
         Ok(has_row)
     }
 
-    fn read_next(&mut self, direction: Direction) -> Result<bool, Broken> {
+    fn read_next(&mut self, direction: Direction) -> Result<bool, StorageFailure> {
         let rows = match &mut self.rows {
             Some(rows) => rows,
             unopened => unopened.insert(self.legacy.data.range(&self.rest.start[..]..&self.rest.end[..])?),

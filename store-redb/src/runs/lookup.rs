@@ -1,25 +1,18 @@
 //! Finds one key. A lookup asks the filter of each run, newest first, and reads a block only where a filter matches.
 
+use super::Runs;
+use super::access::{Access, Depth, ReadError};
 use super::block::{Block, Value};
 use super::extent::Extent;
 use super::filter::{FALSE_POSITIVE_ONE_IN, hash_of};
-use super::objects::{Access, ReadError, Runs};
 use super::version::{Run, Version};
-use crate::tables::{Broken, Head};
+use crate::database::tables::{Head, StorageFailure};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The part of a value that a reader needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
-    /// The beginning and the length. The object of a large value is not read.
-    Head,
-    Whole,
-}
-
 /// An estimate of the older rows that a new row hides.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Hidden {
+pub(crate) struct HiddenRows {
     /// If this is false, no older run contains the key.
     pub(crate) may_exist: bool,
     /// May be negative, so that the false positives of the filters cancel out over many keys.
@@ -91,8 +84,13 @@ impl Runs {
 
     /// Estimates what a new row with this key hides in `runs`. The size of a row is taken as the mean of its extent,
     /// unless the extent has large values, which would make the mean useless.
-    pub(crate) fn hidden_by(&self, runs: &[Arc<Run>], key: &[u8], hash: u64) -> Result<Hidden, Broken> {
-        let mut hidden = Hidden::default();
+    pub(crate) fn hidden_by(
+        &self,
+        runs: &[Arc<Run>],
+        key: &[u8],
+        hash: u64,
+    ) -> Result<HiddenRows, StorageFailure> {
+        let mut hidden = HiddenRows::default();
         for extent in runs.iter().filter_map(|run| Some(&run.part_of(key)?.extent)) {
             if extent.large.is_empty() {
                 let mean = (extent.object.bytes / extent.rows).cast_signed().max(1);

@@ -8,14 +8,14 @@
 
 use super::extent::{Extent, Object};
 use super::legacy::Legacy;
-use super::objects::{Runs, View};
 use super::range::{KEY_END, KeyRange};
 use super::version::{Part, Partition, Run, Version};
-use crate::codec::{Malformed, Reader, put_bytes, put_varint};
-use crate::commit::Reading;
-use crate::recover::each_row;
-use crate::state_file::StateFile;
-use crate::tables::{Broken, OBJECTS, PARTITIONS, seal, unseal};
+use super::{Runs, View};
+use crate::database::file::StateFile;
+use crate::database::order::each_row;
+use crate::database::reading::Reading;
+use crate::database::tables::{OBJECTS, PARTITIONS, StorageFailure, seal, unseal};
+use crate::format::codec::{Malformed, Reader, put_bytes, put_varint};
 use bytes::Bytes;
 use redb::WriteTransaction;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ impl Runs {
         transaction: Reading,
         has_tables: bool,
         cache_bytes: usize,
-    ) -> Result<Runs, Broken> {
+    ) -> Result<Runs, StorageFailure> {
         let runs = Runs::new(Arc::clone(file), cache_bytes);
         let mut rows = Vec::new();
         let mut extents = Extents::new();
@@ -66,7 +66,7 @@ impl Runs {
         Ok(runs)
     }
 
-    fn load_objects(&self, transaction: &Reading) -> Result<Extents, Broken> {
+    fn load_objects(&self, transaction: &Reading) -> Result<Extents, StorageFailure> {
         let (mut values, mut pending) = (BTreeMap::new(), Vec::new());
         each_row(&transaction.open_table(OBJECTS)?, |key, row| {
             let id = u64::from_be_bytes(*key);
@@ -93,7 +93,7 @@ pub(crate) fn write_partitions(
     transaction: &WriteTransaction,
     old: &Version,
     new: &Version,
-) -> Result<(), Broken> {
+) -> Result<(), StorageFailure> {
     let mut table = transaction.open_table(PARTITIONS)?;
     for start in old.partitions.iter().map(|partition| &partition.keys.start) {
         if new.partition_of(start).keys.start != start {

@@ -14,10 +14,24 @@
 //! only once a durable version names them. An object is deleted when its last reference in memory is dropped, so a reader
 //! keeps its rows by holding a version. A start drops the objects that the stored version does not name.
 //!
-//! This module has the data structures and the readers. `flush.rs` and `merge.rs` in the parent module write them.
+//! This module has the data structures and the readers. `engine/flush.rs` and `engine/merge.rs` write new
+//! runs.
+//!
+//! * `block.rs`, `index.rs`, `filter.rs` and `extent.rs` define the format of an extent, and `writer.rs`
+//!   encodes one.
+//! * `version.rs` describes the runs, `edit.rs` derives the next version, and `manifest.rs` stores it.
+//! * `policy.rs` chooses merges, and `geometry.rs` chooses sizes.
+//! * `lookup.rs` finds one key, and `cursor.rs` walks a range. `range.rs` and `access.rs` have their
+//!   arguments.
+//! * `objects.rs` reads objects through redb and `cache.rs`. `by_address.rs` reads blocks directly from the
+//!   file, at the offsets in `addresses.rs`.
+//! * `legacy.rs` and `recent.rs` read the rows of formats 1 and 2.
+//! * `fuzzing.rs` exposes the decoders to fuzzers.
 
+mod access;
 mod addresses;
 mod block;
+mod by_address;
 mod cache;
 mod cursor;
 mod edit;
@@ -37,16 +51,66 @@ mod recent;
 mod version;
 mod writer;
 
+pub(crate) use access::{Access, Depth, ReadError};
 pub(crate) use block::Value;
-pub(crate) use cursor::{Cursor, Direction};
-
+pub(crate) use cursor::Cursor;
 pub(crate) use filter::hash_of;
 pub(crate) use geometry::Geometry;
 pub(crate) use legacy::Legacy;
-pub(crate) use lookup::Depth;
 pub(crate) use manifest::write_partitions;
-pub(crate) use objects::{Access, ReadError, Runs, View, delete_objects};
+pub(crate) use objects::delete_objects;
 pub(crate) use policy::{Choice, Eagerness};
-pub(crate) use range::{KeyRange, key_after};
+pub(crate) use range::{Direction, KeyRange, key_after};
 pub(crate) use version::Version;
 pub(crate) use writer::{Batch, NewExtent, RunWriter};
+
+use crate::database::file::StateFile;
+use crate::database::reading::Reading;
+use crate::database::tables::{PAGES, StorageFailure};
+use block::Block;
+use bytes::Bytes;
+use cache::Cache;
+use extent::Ledger;
+use recent::RecentScans;
+use redb::{ReadOnlyTable, TableError};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
+use version::Shape;
+
+/// A durable commit, as readers see it.
+pub(crate) struct View {
+    pub(crate) version: Arc<Version>,
+    /// `None` until the first commit of format 3.
+    pages: Option<ReadOnlyTable<&'static [u8; 8], &'static [u8]>>,
+    pub(crate) transaction: Reading,
+}
+
+impl View {
+    pub(crate) fn new(transaction: Reading, version: Arc<Version>) -> Result<View, StorageFailure> {
+        let pages = match transaction.open_table(PAGES) {
+            Err(TableError::TableDoesNotExist(_)) => None,
+            opened => Some(opened?),
+        };
+        Ok(View {
+            version,
+            pages,
+            transaction,
+        })
+    }
+}
+
+/// The state that all readers and writers of runs share.
+pub(crate) struct Runs {
+    file: Arc<StateFile>,
+    /// `None` once the store is closed.
+    view: Mutex<Option<Arc<View>>>,
+    shape: Mutex<Shape>,
+    pub(crate) ledger: Arc<Ledger>,
+    next_id: AtomicU64,
+    cache_bytes: usize,
+    blocks: Cache<Arc<Block>>,
+    large_values: Cache<Bytes>,
+    recent_scans: Mutex<RecentScans>,
+    pub(crate) hits: AtomicU64,
+    pub(crate) misses: AtomicU64,
+}

@@ -1,20 +1,20 @@
 //! Reads and deletes the bytes of objects. Pages are read through the newest published transaction of redb, so a reader
-//! that holds an old version pins only its own objects. Single blocks take a shorter way first (`addresses.rs`).
+//! that holds an old version pins only its own objects. Single blocks take a shorter way first (`by_address.rs`).
 
+use super::access::{Access, ReadError};
 use super::block::{Block, Large, checksum};
 use super::cache::Cache;
-use super::extent::{Extent, Ledger, Object, PAGE_NUMBER_BITS};
+use super::extent::{Extent, Object, PAGE_NUMBER_BITS};
 use super::index::Summary;
-use super::recent::RecentScans;
-use super::version::{Shape, Version};
-use crate::codec::Malformed;
-use crate::commit::Reading;
-use crate::engine::lock;
+use super::version::Shape;
+use super::{Runs, View};
+use crate::database::file::StateFile;
+use crate::database::tables::{OBJECTS, PAGES, StorageFailure};
+use crate::format::codec::Malformed;
+use crate::locks::lock;
 use crate::seeded::{self, RunBug};
-use crate::state_file::StateFile;
-use crate::tables::{Broken, OBJECTS, PAGES};
 use bytes::Bytes;
-use redb::{ReadOnlyTable, TableError, WriteTransaction};
+use redb::WriteTransaction;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -23,82 +23,14 @@ const CACHE_SHARDS: usize = 16;
 /// Large values get one part in this many of the cache.
 const LARGE_VALUE_SHARE: usize = 4;
 
-/// The way in which a reader gets the blocks that are not cached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// It reads those that the system has cached, and otherwise fails with [`ReadError::Miss`].
-    CacheOnly,
-    /// It reads them and caches them.
-    Blocking,
-    /// It reads ahead and bypasses the cache. For readers that pass each row once.
-    Bulk,
-}
-
-#[derive(Debug)]
-pub(crate) enum ReadError {
-    /// The read would have to wait for the disk.
-    Miss,
-    Broken(Broken),
-}
-
-impl From<Broken> for ReadError {
-    fn from(broken: Broken) -> ReadError {
-        ReadError::Broken(broken)
-    }
-}
-
-impl From<Malformed> for ReadError {
-    fn from(malformed: Malformed) -> ReadError {
-        ReadError::Broken(malformed.into())
-    }
-}
-
 /// For readers that may wait, and therefore never miss.
-impl From<ReadError> for Broken {
-    fn from(error: ReadError) -> Broken {
+impl From<ReadError> for StorageFailure {
+    fn from(error: ReadError) -> StorageFailure {
         match error {
             ReadError::Broken(broken) => broken,
             ReadError::Miss => unreachable!("only `Access::CacheOnly` misses"),
         }
     }
-}
-
-/// A durable commit, as readers see it.
-pub(crate) struct View {
-    pub(crate) version: Arc<Version>,
-    /// `None` until the first commit of format 3.
-    pages: Option<ReadOnlyTable<&'static [u8; 8], &'static [u8]>>,
-    pub(crate) transaction: Reading,
-}
-
-impl View {
-    pub(crate) fn new(transaction: Reading, version: Arc<Version>) -> Result<View, Broken> {
-        let pages = match transaction.open_table(PAGES) {
-            Err(TableError::TableDoesNotExist(_)) => None,
-            opened => Some(opened?),
-        };
-        Ok(View {
-            version,
-            pages,
-            transaction,
-        })
-    }
-}
-
-/// The state that all readers and writers of runs share.
-pub(crate) struct Runs {
-    pub(super) file: Arc<StateFile>,
-    /// `None` once the store is closed.
-    view: Mutex<Option<Arc<View>>>,
-    shape: Mutex<Shape>,
-    pub(crate) ledger: Arc<Ledger>,
-    pub(super) next_id: AtomicU64,
-    cache_bytes: usize,
-    blocks: Cache<Arc<Block>>,
-    large_values: Cache<Bytes>,
-    pub(super) recent_scans: Mutex<RecentScans>,
-    pub(crate) hits: AtomicU64,
-    pub(crate) misses: AtomicU64,
 }
 
 pub(super) fn page_key(id: u64, page: usize) -> [u8; 8] {
@@ -123,7 +55,7 @@ impl Runs {
     }
 
     /// Returns the newest durable commit. Fails once the store is closed.
-    pub(crate) fn view(&self) -> Result<Arc<View>, Broken> {
+    pub(crate) fn view(&self) -> Result<Arc<View>, StorageFailure> {
         Ok(lock(&self.view).clone().ok_or(redb::Error::DatabaseClosed)?)
     }
 
@@ -152,7 +84,7 @@ impl Runs {
     }
 
     /// Reads a range of an object's bytes.
-    pub(super) fn read(&self, object: &Object, range: Range<usize>) -> Result<Vec<u8>, Broken> {
+    pub(super) fn read(&self, object: &Object, range: Range<usize>) -> Result<Vec<u8>, StorageFailure> {
         const MISSING: Malformed = Malformed("a page of an object is missing or has a wrong length");
         let view = self.view()?;
         let pages = view.pages.as_ref().ok_or(MISSING)?;
@@ -250,7 +182,7 @@ impl Runs {
         &self,
         hash: u64,
         access: Access,
-        read: impl FnOnce() -> Result<T, Broken>,
+        read: impl FnOnce() -> Result<T, StorageFailure>,
     ) -> Result<T, ReadError> {
         const PAGE_BYTES: usize = 4096;
         let key = (0, hash); // no object has the ID 0
@@ -275,7 +207,7 @@ impl Runs {
 }
 
 /// Deletes the pages and rows of the objects with these IDs, which must ascend.
-pub(crate) fn delete_objects(transaction: &WriteTransaction, ids: &[u64]) -> Result<(), Broken> {
+pub(crate) fn delete_objects(transaction: &WriteTransaction, ids: &[u64]) -> Result<(), StorageFailure> {
     let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
     for neighbours in ids.chunk_by(|one, two| one + 1 == *two) {
         let (first, end) = (neighbours[0], neighbours[neighbours.len() - 1] + 1);

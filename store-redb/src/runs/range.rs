@@ -1,7 +1,7 @@
 //! Ranges of stored keys. A stored key is a slot followed by a user key.
 
-use crate::slot::SLOT_BYTES;
-use crate::span::Piece;
+use crate::format::slot::SLOT_BYTES;
+use crate::format::span::Piece;
 use bytes::Bytes;
 
 /// A key that is greater than every stored key, because no slot has the largest incarnation.
@@ -59,6 +59,30 @@ pub(crate) fn key_after(key: &[u8]) -> Bytes {
 /// Returns the number of leading bytes that two keys have in common.
 pub(super) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
     one.iter().zip(two).take_while(|(one, two)| one == two).count()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Forward,
+    Backward,
+}
+
+impl Direction {
+    /// Takes the next item from the end at which a walk in this direction begins.
+    pub(crate) fn next<I: DoubleEndedIterator>(self, items: &mut I) -> Option<I::Item> {
+        match self {
+            Direction::Forward => items.next(),
+            Direction::Backward => items.next_back(),
+        }
+    }
+
+    /// Compares two keys by the order in which a walk in this direction meets them.
+    pub(crate) fn order(self, one: &[u8], two: &[u8]) -> std::cmp::Ordering {
+        match self {
+            Direction::Forward => one.cmp(two),
+            Direction::Backward => two.cmp(one),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! Remembers which rows of format 2 were scanned recently. redb cannot read without the risk of waiting for the disk, so a
 //! worker scans only the rows that a load has just passed. Their pages are then in redb's cache or in the system's.
 
-use super::cursor::Direction;
-use super::range::KeyRange;
+use super::range::{Direction, KeyRange};
 use std::collections::VecDeque;
 
 /// A range stops growing at this size, so that its oldest rows can be forgotten.

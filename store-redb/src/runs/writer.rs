@@ -1,16 +1,17 @@
 //! Encodes rows that arrive in key order as extents and large values. It does no I/O: the caller takes batches of
 //! finished objects and writes each in one transaction.
 
+use super::Runs;
 use super::block::{BlockBuilder, Large, Value, checksum};
 use super::extent::{Extent, Object};
 use super::filter::{Filter, hash_of};
 use super::geometry::Geometry;
 use super::index::Summary;
-use super::objects::{Runs, page_key};
+use super::objects::page_key;
 use super::range::{KeyRange, key_after, shared_bytes};
-use crate::codec::Malformed;
+use crate::database::tables::{OBJECTS, PAGES, StorageFailure, seal};
+use crate::format::codec::Malformed;
 use crate::limits::PAGE_BYTES;
-use crate::tables::{Broken, OBJECTS, PAGES, seal};
 use redb::WriteTransaction;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -26,12 +27,12 @@ pub(crate) struct NewExtent {
 /// Finished objects that are not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    objects: Vec<Unwritten>,
+    objects: Vec<PendingObject>,
     pub(crate) bytes: u64,
 }
 
 #[derive(Debug)]
-struct Unwritten {
+struct PendingObject {
     id: u64,
     page_bytes: usize,
     row: Vec<u8>,
@@ -41,7 +42,7 @@ struct Unwritten {
 impl Batch {
     fn push(&mut self, object: &Object, row: Vec<u8>, content: Vec<u8>) {
         self.bytes += content.len() as u64;
-        self.objects.push(Unwritten {
+        self.objects.push(PendingObject {
             id: object.id,
             page_bytes: object.page_bytes,
             row,
@@ -58,7 +59,7 @@ impl Batch {
         self.bytes + self.bytes / 32 + padding.sum::<u64>()
     }
 
-    pub(crate) fn write(&self, transaction: &WriteTransaction) -> Result<(), Broken> {
+    pub(crate) fn write(&self, transaction: &WriteTransaction) -> Result<(), StorageFailure> {
         let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
         for object in &self.objects {
             let key = object.id.to_be_bytes();

@@ -2,15 +2,15 @@
 //! promise each. They prove that the checks can fail; production code knows nothing of them.
 
 use crate::disk::Disk;
-use crate::engine::lock;
-use crate::group_log::{GroupLog, LogIndex};
-use crate::header::Slot;
-use crate::install::Staging;
-use crate::log_file::read_header;
-use crate::one_disk::{LOG_AT, LOG_RING_AT};
-use crate::record::{HEADER_BYTES, OpId, RecordHeader, seal_record_header};
+use crate::format::header::Slot;
+use crate::format::span::Piece;
+use crate::limits::{LOG_AT, LOG_RING_AT};
+use crate::locks::lock;
+use crate::log::file::read_header;
+use crate::log::index::{GroupLog, LogIndex};
+use crate::log::record::{HEADER_BYTES, OpId, RecordHeader, seal_record_header};
 use crate::seeded::RunBug;
-use crate::span::Piece;
+use crate::snapshot::incoming::Staging;
 use crate::store::Store;
 use multiraft::{GroupId, Index, LogBatch, ReplicaId};
 use std::fmt;
@@ -242,7 +242,7 @@ impl Sabotage {
     pub(super) fn opened(&self, store: &Store) {
         self.is_open.store(true, Ordering::Relaxed);
         if self.bug == Some(Bug::ReusesRecordNumbers) {
-            let mut index = lock(&store.engine.index);
+            let mut index = lock(&store.engine.log.index);
             index.durable.sequence = (index.durable.sequence - 1).max(1);
         }
     }
@@ -267,7 +267,7 @@ impl Sabotage {
     /// A snapshot begins to arrive.
     pub(super) fn begins_to_stage(&self, store: &Store, staging: &Staging, group: GroupId) {
         if self.bug == Some(Bug::StagesOverLiveState)
-            && let Some(log) = lock(&store.engine.index).groups.get(&group)
+            && let Some(log) = lock(&store.engine.log.index).groups.get(&group)
             && let Some(piece) = log.places.pieces().first()
         {
             staging.redirect(piece.slot);
@@ -288,8 +288,8 @@ impl Sabotage {
     pub(super) fn turn(&self, store: &Store) {
         let engine = &store.engine;
         if self.bug == Some(Bug::ReleasesRoomEarly) && engine.frozen().len() == engine.options.workers {
-            let captured = lock(&engine.index).captured;
-            lock(&engine.ring).release(captured);
+            let captured = lock(&engine.log.index).captured;
+            lock(&engine.log.ring).release(captured);
         }
     }
 
@@ -317,13 +317,13 @@ impl Sabotage {
         match self.bug {
             Some(Bug::LeavesEntriesBehind) => leave_entries_behind(store),
             Some(Bug::TruncatesUnreflected) => {
-                for log in lock(&engine.index).groups.values_mut() {
+                for log in lock(&engine.log.index).groups.values_mut() {
                     log.checkpointed = log.commit;
                     log.truncate(log.commit);
                 }
             }
             Some(Bug::PassesInstalls) => {
-                let groups = &mut lock(&engine.index).groups;
+                let groups = &mut lock(&engine.log.index).groups;
                 for group in installed {
                     groups
                         .get_mut(group)
@@ -332,7 +332,7 @@ impl Sabotage {
                 }
             }
             Some(Bug::ForgetsBeginnings) => {
-                let logs = &mut lock(&engine.index).groups;
+                let logs = &mut lock(&engine.log.index).groups;
                 logs.values_mut().for_each(|log| log.began = OpId::default());
             }
             Some(Bug::ForgetsTombstones) => self.hide_tombstones(store),
@@ -348,7 +348,7 @@ impl Sabotage {
     }
 
     fn hide_tombstones(&self, store: &Store) {
-        let lives = &mut lock(&store.engine.index).lifecycle;
+        let lives = &mut lock(&store.engine.log.index).lifecycle;
         let aside = &mut lock(&self.aside).tombstones;
         for group in &lives.unwritten {
             let lowest = lives.tombstones.insert(*group, ReplicaId(0));
@@ -358,7 +358,7 @@ impl Sabotage {
 
     /// A checkpoint was written, or there was none.
     pub(super) fn after_checkpoint(&self, store: &Store, is_written: bool) {
-        let lives = &mut lock(&store.engine.index).lifecycle;
+        let lives = &mut lock(&store.engine.log.index).lifecycle;
         let Aside { tombstones, dying } = std::mem::take(&mut *lock(&self.aside));
         lives.tombstones.extend(tombstones);
         if is_written {
@@ -369,7 +369,7 @@ impl Sabotage {
 
 /// Everything that some group gives up with the next checkpoint, though another may map it.
 fn given_up(store: &Store) -> Vec<Piece> {
-    let index = lock(&store.engine.index);
+    let index = lock(&store.engine.log.index);
     let mut given_up = index.lifecycle.dying.clone();
     for frozen in store.engine.frozen() {
         let split = frozen
@@ -386,7 +386,7 @@ fn given_up(store: &Store) -> Vec<Piece> {
 fn forget_moved(store: &Store, is_forgotten: impl Fn(&LogIndex, GroupId) -> bool) {
     let engine = &store.engine;
     for worker in 0..engine.options.workers {
-        let index = lock(&engine.index);
+        let index = lock(&engine.log.index);
         let mut memory = engine.memory(worker);
         let frozen = memory.frozen.as_mut().and_then(Arc::get_mut);
         if let Some(frozen) = frozen {
@@ -399,7 +399,7 @@ fn forget_moved(store: &Store, is_forgotten: impl Fn(&LogIndex, GroupId) -> bool
 }
 
 fn leave_entries_behind(store: &Store) {
-    let mut index = lock(&store.engine.index);
+    let mut index = lock(&store.engine.log.index);
     let captured = index.captured;
     for log in index.groups.values_mut() {
         let Some(range) = log.before(captured) else {

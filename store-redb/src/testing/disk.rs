@@ -1,10 +1,10 @@
 //! A disk in memory that forgets: un-synced writes are lost, kept or torn at a crash, by seed; calls fail on demand.
-//! For tests and simulators; deterministic. It holds both files of a store, as `one_disk.rs` lays them out; a sync of one does
+//! For tests and simulators; deterministic. It holds both files of a store, as `recovery/one_disk.rs` lays them out; a sync of one does
 //! nothing for the other.
 
 use super::random::Random;
 use crate::disk::Disk;
-use crate::one_disk::{LOG_AT, MARKER_AT};
+use crate::limits::{LOG_AT, MARKER_AT};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;

@@ -1,9 +1,9 @@
 //! Moves all rows of an open store into the tables of format 2, so that any test can go on with a conversion.
 
-use crate::codec::put_varint;
+use crate::database::tables::{CHUNKS, DATA, StorageFailure, seal};
+use crate::format::codec::put_varint;
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange};
 use crate::store::Store;
-use crate::tables::{Broken, CHUNKS, DATA, seal};
 use redb::WriteTransaction;
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub fn downgrade(store: &Store) {
     engine.outcome("write the tables of format 2", rewritten);
 }
 
-fn write_row(transaction: &WriteTransaction, key: &[u8], value: &[u8]) -> Result<(), Broken> {
+fn write_row(transaction: &WriteTransaction, key: &[u8], value: &[u8]) -> Result<(), StorageFailure> {
     let mut row = vec![u8::from(value.len() > INLINE_BYTES_MAX)];
     if value.len() <= INLINE_BYTES_MAX {
         row.extend_from_slice(value);

@@ -8,8 +8,8 @@ use super::model::Batch;
 use super::random::Random;
 use super::tasks::{assert_no_leaked_pages, stored_rows};
 use super::world::{Doing, Running, WORKERS, World};
-use crate::engine::lock;
-use crate::store::worker_of;
+use crate::locks::lock;
+use crate::state::assignment::worker_of;
 use crate::{Rows, Staging};
 use bytes::Bytes;
 use multiraft::{
@@ -388,7 +388,7 @@ impl World {
 
     /// Whether groups share slots, and whether rows are left that nobody maps.
     pub(super) fn sharing(&self) -> (bool, bool) {
-        let index = lock(&self.store.engine.index);
+        let index = lock(&self.store.engine.log.index);
         let mut slots = BTreeSet::new();
         let mut is_shared = false;
         for log in index.groups.values() {

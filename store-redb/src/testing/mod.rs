@@ -12,7 +12,8 @@ mod random;
 mod tasks;
 mod world;
 
-pub use crate::seeded::{RunBug, with_run_bug};
+pub use crate::seeded::RunBug;
+pub use crate::seeded::with_run_bug;
 pub use bugs::{AnyBug, Bug};
 #[cfg(test)]
 pub(crate) use crash::prove_with_images;

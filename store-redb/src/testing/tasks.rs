@@ -4,9 +4,9 @@
 use super::history::Contents;
 use super::random::Random;
 use super::world::{Phase, World};
-use crate::engine::lock;
+use crate::database::tables::PAGES;
+use crate::locks::lock;
 use crate::runs::{Access, Cursor, Direction, KeyRange, Value};
-use crate::tables::PAGES;
 use crate::{Snapshot, Store};
 use redb::ReadableTable;
 use std::collections::BTreeMap;

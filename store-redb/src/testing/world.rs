@@ -9,7 +9,7 @@ use super::history::{
 use super::model::{Batch, Extent, Model};
 use super::random::Random;
 use super::tasks::Task;
-use crate::engine::lock;
+use crate::locks::lock;
 use crate::{
     Closed, ClusterId, CommitSample, Disk, ExitReason, Identity, OpenError, Opened, Options, SplitOutcome,
     Store, WorkerState, WorkerStorage, divide,
@@ -452,7 +452,7 @@ impl World {
 
     /// Everything acknowledged is there, nothing half; the state is exactly what its row says.
     fn check_restored(&mut self) {
-        let tombstones = lock(&self.store.engine.index).lifecycle.tombstones.clone();
+        let tombstones = lock(&self.store.engine.log.index).lifecycle.tombstones.clone();
         self.model.settle(Found {
             groups: &self.found,
             tombstones: &tombstones,

@@ -3,7 +3,7 @@
 //! takes a sample of the writes of redb's pages. A punch that finds the disk full is no failure.
 
 use super::is_thorough;
-use crate::one_disk::MARKER_AT;
+use crate::limits::MARKER_AT;
 use crate::testing::{
     Background, Extent, Fault, Model, Moment, Operation, Phase, Progress, Random, Script, Setting, SimDisk,
     World, downgrade, run,

@@ -2,8 +2,8 @@
 
 use super::world::{IDENTITY, Model, World, command, options};
 use crate::limits::BLOCK_BYTES;
-use crate::one_disk::{LOG_AT, LOG_RING_AT};
-use crate::record::{HEADER_BYTES, Record};
+use crate::limits::{LOG_AT, LOG_RING_AT};
+use crate::log::record::{HEADER_BYTES, Record};
 use crate::testing::{Script, Setting, SimDisk, WORKERS};
 use crate::{Closed, ClusterId, Disk, Identity, OpenError, Options, Store};
 use multiraft::{GroupId, GroupWrite, HardState, Index, Life, NodeId, ReplicaId, Term, WriteId};
@@ -35,7 +35,7 @@ fn a_cleanly_stopped_node_is_a_plain_redb_file() {
         model = world.close().1;
         let database = redb::ReadOnlyDatabase::open(&path).expect("stock redb opens it, without a repair");
         let transaction = database.begin_read().unwrap();
-        let pages = transaction.open_table(crate::tables::PAGES).unwrap();
+        let pages = transaction.open_table(crate::database::tables::PAGES).unwrap();
         assert!(pages.len().unwrap() > 0);
     }
 }

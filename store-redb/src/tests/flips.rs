@@ -3,14 +3,17 @@
 
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
-use crate::engine::lock;
-use crate::guard::Guard;
+use crate::database::tables::{
+    CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE, OBJECTS, PAGES, PARTITIONS,
+};
+use crate::disk::guard::Guard;
 use crate::limits::BLOCK_BYTES;
-use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
-use crate::pair::open_redb;
-use crate::record::{HEADER_BYTES, Op, RecordHeader, parse};
-use crate::store::worker_of;
-use crate::tables::{CHUNKS, COLD, DATA, GROUPS, IDENTITY as IDENTITY_TABLE, OBJECTS, PAGES, PARTITIONS};
+use crate::limits::{LOG_AT, LOG_RING_AT};
+use crate::locks::lock;
+use crate::log::record::{HEADER_BYTES, Op, RecordHeader, parse};
+use crate::recovery::one_disk::split;
+use crate::recovery::pair::open_redb;
+use crate::state::assignment::worker_of;
 use crate::testing::{Contents, Ended, SimDisk, downgrade};
 use crate::{Disk, ExitReason, Store};
 use multiraft::GroupId;
@@ -193,8 +196,8 @@ fn a_flip_in_a_header_slot_costs_nothing() {
 /// Ring offsets of every live record's header, and of its payload, by the kinds of ops in it.
 fn records(disk: &SimDisk) -> Vec<(String, std::ops::Range<u64>)> {
     let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS)).unwrap();
-    let salt = opened.store.engine.salt;
-    let tail = lock(&opened.store.engine.index).captured.sequence;
+    let salt = opened.store.engine.log.salt;
+    let tail = lock(&opened.store.engine.log.index).captured.sequence;
     let mut found = BTreeMap::new();
     for offset in (0..options(WORKERS).ring_bytes).step_by(BLOCK_BYTES as usize) {
         let mut block = vec![0; HEADER_BYTES];

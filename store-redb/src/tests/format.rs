@@ -3,13 +3,13 @@
 
 use super::node::{Node, kill, members, put, replica, split};
 use super::world::{IDENTITY, contents, options, run};
-use crate::codec::{Reader, put_varint};
-use crate::guard::Guard;
+use crate::database::tables::{CHUNKS, DATA};
+use crate::disk::guard::Guard;
+use crate::format::codec::{Reader, put_varint};
+use crate::inspect::offline::Medium;
 use crate::limits::BLOCK_BYTES;
-use crate::offline::Medium;
-use crate::one_disk::{LOG_AT, LOG_RING_AT};
-use crate::pair::{identity_row, open_redb};
-use crate::tables::{CHUNKS, DATA};
+use crate::limits::{LOG_AT, LOG_RING_AT};
+use crate::recovery::pair::{identity_row, open_redb};
 use crate::testing::{Random, assert_no_leaked_pages, tidy_step};
 use crate::{Cell, Disk, Disks, Offline, Section, SimDisk, Store};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use super::node::{Node, Seen, append, birth_of, kill, put, replica, rows, split};
 use super::world::{IDENTITY, Sink, options, run};
-use crate::committer::Committed;
+use crate::engine::committer::CommitStep;
 use crate::limits::{SNAPSHOTS_MAX, STAGED_BYTES_MAX};
 use crate::testing::{Task, assert_no_leaked_pages, stored_rows, tidy_step};
 use crate::{Disk, NoSnapshot, SimDisk, Store};
@@ -222,7 +222,11 @@ fn a_tombstone_forbids_lower_replicas_for_good() {
         assert!(node.storage.may_bear(PARENT, ReplicaId(25)));
         node.found(PARENT, ReplicaId(24));
         node.commit();
-        assert!(crate::engine::lock(&node.store.engine().index).groups.is_empty());
+        assert!(
+            crate::locks::lock(&node.store.engine().log.index)
+                .groups
+                .is_empty()
+        );
         node.groups.clear();
         // The second one lets the ring forget the tombstone's record.
         (0..round).for_each(|_| node.checkpoint());
@@ -446,7 +450,7 @@ fn a_checkpoint_under_way_settles_nothing() {
     let seen = Arc::new(Mutex::new(None));
     let sees = Arc::clone(&seen);
     disk.meddle(move || {
-        let committed = engine.commit_once() == Committed::One;
+        let committed = engine.commit_once() == CommitStep::One;
         *sees.lock().unwrap() = Some((committed, storage.is_settled(PARENT)));
     });
     assert!(node.store.checkpoint_once());
@@ -549,7 +553,7 @@ fn a_removal_during_a_checkpoint_leaves_no_cold_entries() {
     node.bury(PARENT, 21);
     node.submit();
     let engine = Arc::clone(node.store.engine());
-    disk.meddle(move || assert_eq!(engine.commit_once(), Committed::One));
+    disk.meddle(move || assert_eq!(engine.commit_once(), CommitStep::One));
     assert!(node.store.checkpoint_once() && disk.has_meddled());
     assert!(node.store.stats().spilled > 0, "the checkpoint copies entries");
     node.checkpoint();
@@ -900,7 +904,7 @@ fn rows_in_redb(node: &Node) -> usize {
 }
 
 fn cold_in_redb(node: &Node) -> usize {
-    count(node, crate::tables::COLD)
+    count(node, crate::database::tables::COLD)
 }
 
 fn count<K: redb::Key, V: redb::Value>(node: &Node, table: redb::TableDefinition<'_, K, V>) -> usize {

@@ -2,7 +2,7 @@
 
 use super::lone::Lone;
 use super::world::{Model, World};
-use crate::one_disk::{LOG_AT, LOG_RING_AT, MARKER_AT};
+use crate::limits::{LOG_AT, LOG_RING_AT, MARKER_AT};
 use crate::testing::downgrade;
 use crate::{Cell, Cells, Closed, Disk, Offline, OpenError, Section, SimDisk};
 use std::ops::ControlFlow;

@@ -3,11 +3,13 @@
 
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, options, run};
-use crate::engine::{Engine, lock};
+use crate::engine::Engine;
+use crate::inspect::offline::check_pages;
 use crate::limits::{BLOCK_BYTES, SCRUB_READ_ATTEMPTS};
-use crate::offline::check_pages;
-use crate::one_disk::{LOG_AT, LOG_RING_AT, split};
+use crate::limits::{LOG_AT, LOG_RING_AT};
+use crate::locks::lock;
 use crate::options::Scrubbed;
+use crate::recovery::one_disk::split;
 use crate::scrub::Scrub;
 use crate::testing::{Ended, Fault, Script, Setting, downgrade, told};
 use crate::{Disk, ExitReason, Offline, Options, SimDisk, Store};
@@ -119,8 +121,14 @@ fn no_page_in_use_is_left_out() {
     );
     let named = world.store().engine().begin_read().unwrap();
     let tables = [
-        ("data ", named.open_table(crate::tables::DATA).unwrap().stats()),
-        ("pages ", named.open_table(crate::tables::PAGES).unwrap().stats()),
+        (
+            "data ",
+            named.open_table(crate::database::tables::DATA).unwrap().stats(),
+        ),
+        (
+            "pages ",
+            named.open_table(crate::database::tables::PAGES).unwrap().stats(),
+        ),
     ];
     let seen = pass(engine).unwrap();
     for (table, stats) in tables {
@@ -158,7 +166,7 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
             *done += 1;
         }
     }
-    for at in 0..crate::pages::HEADER_BYTES as u64 {
+    for at in 0..crate::database::pages::HEADER_BYTES as u64 {
         disk.flip_bit(at, (at % 8) as u8);
         assert!(is_found(engine), "redb's header, byte {at}");
         disk.flip_bit(at, (at % 8) as u8);
@@ -415,7 +423,7 @@ fn a_write_that_failed_is_not_called_damage() {
     let (disk, world) = node();
     let engine = &world.store().engine;
     disk.fail(disk.operations(), Fault::Refused);
-    engine.log.update(|_| {}).unwrap_err();
+    engine.log.file.update(|_| {}).unwrap_err();
     assert_eq!(pass(engine).unwrap_err().reason, ExitReason::WriteFailed);
 }
 

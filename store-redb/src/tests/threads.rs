@@ -166,7 +166,9 @@ fn a_full_ring_waits_for_checkpoints_and_goes_on() {
     for found in &opened.groups {
         let last = found.restored.truncated.index.0 + found.restored.entries.len() as u64;
         assert_eq!(last, BATCHES * ENTRIES, "{}", found.group);
-        let state = opened.store.state(crate::store::worker_of(found.group, WORKERS));
+        let state = opened
+            .store
+            .state(crate::state::assignment::worker_of(found.group, WORKERS));
         let applied = found.restored.applied.0;
         for index in (applied - 39)..=applied {
             let value = state.get(found.group, &(index % 40).to_be_bytes()).unwrap();

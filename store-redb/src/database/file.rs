@@ -1,0 +1,311 @@
+//! The state file as redb sees it: a plain file, whose writes are paced and whose header the scrubber may look at.
+
+use super::pages::{self, PageSet};
+use crate::disk::guard::GuardedDisk;
+use crate::disk::{Disk, DiskSpace};
+use crate::limits::WINDOW_BYTES;
+use crate::locks::lock;
+use redb::StorageBackend;
+use std::cell::Cell;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+/// The redb file of one node.
+#[derive(Debug)]
+pub(crate) struct StateFile {
+    disk: GuardedDisk,
+    length: AtomicU64,
+    /// What redb's header is, while it is not being written.
+    head: Mutex<RedbHeader>,
+    /// Bytes that redb wrote.
+    written: AtomicU64,
+    is_cut_off: AtomicBool,
+    /// The pages that were written since the running sweep began. Locked while a hole is punched.
+    recorded: Mutex<Option<PageSet>>,
+}
+
+thread_local! {
+    /// This thread commits to redb. Others write some of its pages while they read.
+    pub(crate) static COMMITS: Cell<bool> = const { Cell::new(false) };
+    /// This thread looks up single keys. A block that crosses two pages would otherwise start the system's read-ahead.
+    pub(crate) static READS_SCATTERED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// redb's header as it was written last. Pages of the commit that it names are not overwritten before it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RedbHeader {
+    /// Counts when a write began and when it ended.
+    pub(crate) changes: u64,
+    /// `None`: it is being written, or was not since the file was opened.
+    pub(crate) bytes: Option<[u8; pages::HEADER_BYTES]>,
+}
+
+impl StateFile {
+    pub(crate) fn new(disk: GuardedDisk, length: u64) -> Arc<StateFile> {
+        Arc::new(StateFile {
+            disk,
+            length: AtomicU64::new(length),
+            head: Mutex::default(),
+            written: AtomicU64::new(0),
+            is_cut_off: AtomicBool::new(false),
+            recorded: Mutex::default(),
+        })
+    }
+
+    /// From now on every call of redb fails, and the file is as after a crash. Nothing else ends a commit, which reads and writes
+    /// all pages of its transaction once more.
+    pub(crate) fn cut_off(&self) {
+        self.is_cut_off.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    /// An error once it is cut off.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        match self.is_cut_off() {
+            true => Err(io::Error::other("the store stops")),
+            false => Ok(()),
+        }
+    }
+
+    /// For whoever opens the file again.
+    pub(crate) fn disk(&self) -> GuardedDisk {
+        self.disk.clone()
+    }
+
+    /// Bytes in the file.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.length.load(Ordering::Acquire)
+    }
+
+    /// Returns the bytes that transactions have written since the file was opened.
+    pub(crate) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// Space on the medium.
+    pub(crate) fn space(&self) -> io::Result<DiskSpace> {
+        self.disk.space()
+    }
+
+    /// redb's header.
+    pub(crate) fn head(&self) -> RedbHeader {
+        lock(&self.head).clone()
+    }
+
+    /// Reads a piece as redb would.
+    pub(crate) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        match READS_SCATTERED.get() {
+            true => self.disk.read_scattered(offset, out),
+            false => self.disk.read_at(offset, out),
+        }
+    }
+
+    /// See [`Disk::read_cached`].
+    pub(crate) fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
+        self.disk.read_cached(offset, out)
+    }
+
+    pub(crate) fn start_recording(&self) {
+        *lock(&self.recorded) = Some(PageSet::default());
+    }
+
+    pub(crate) fn stop_recording(&self) {
+        *lock(&self.recorded) = None;
+    }
+
+    /// Punches the pages of `range` that were not written since [`StateFile::start_recording`].
+    pub(crate) fn punch_unwritten(&self, range: Range<u64>) -> io::Result<()> {
+        self.check()?;
+        let recorded = lock(&self.recorded);
+        let range = range.start..range.end.min(self.bytes());
+        let gaps = recorded.as_ref().expect("a sweep is running").gaps(&range);
+        gaps.into_iter().try_for_each(|gap| self.disk.punch(gap))
+    }
+
+    /// Reads a piece as the medium has it.
+    pub(crate) fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read_stored(offset, out)
+    }
+
+    /// Writes pages of redb, and has the disk write out a window of them at a time: one sync of a whole checkpoint would fill
+    /// the device's queue, and the log's next write would stand in it for up to a second.
+    fn write_pages(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        // A page is recorded before it is written, so a hole is either punched earlier or not at all.
+        if let Some(recorded) = &mut *lock(&self.recorded) {
+            recorded.insert(&(offset..offset + pages.len() as u64));
+        }
+        self.disk.write_at(offset, pages)?;
+        if !COMMITS.get() {
+            return Ok(()); // a reader does not wait for the medium
+        }
+        let bytes = pages.len() as u64;
+        let before = self.written.fetch_add(bytes, Ordering::Relaxed);
+        match before / WINDOW_BYTES == (before + bytes) / WINDOW_BYTES {
+            true => Ok(()),
+            false => self.disk.write_out(),
+        }
+    }
+
+    fn change_head(&self, bytes: Option<[u8; pages::HEADER_BYTES]>) {
+        let mut head = lock(&self.head);
+        head.changes += 1;
+        head.bytes = bytes;
+    }
+}
+
+/// What redb is given.
+#[derive(Debug)]
+pub(crate) struct Backend(pub(crate) Arc<StateFile>);
+
+impl Backend {
+    fn check(&self, offset: u64, length: usize) -> io::Result<()> {
+        self.0.check()?;
+        match offset.checked_add(length as u64) {
+            Some(end) if end <= self.0.bytes() => Ok(()),
+            _ => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+}
+
+/// redb calls from every thread that uses it, also writes from those that only read: what it buffered goes out when a read
+/// needs room. So nothing is kept back here, and nothing may depend on who calls. Such a write's error is dropped;
+/// `Guard` hears it.
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.0.bytes())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.check(offset, out.len())?;
+        self.0.read_at(offset, out)
+    }
+
+    /// redb syncs after growth, before its header names the new length.
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.check()?;
+        self.0.disk.set_len(len)?;
+        self.0.length.store(len, Ordering::Release);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.check()?;
+        self.0.disk.sync()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.check(offset, data.len())?;
+        if offset >= pages::HEADER_BYTES as u64 {
+            return self.0.write_pages(offset, data);
+        }
+        self.0.change_head(None);
+        self.0.disk.write_at(offset, data)?;
+        let header = data.first_chunk().filter(|_| offset == 0);
+        self.0.change_head(header.copied());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SimDisk;
+    use crate::disk::guard::Guard;
+    use crate::limits::BLOCK_BYTES;
+
+    type Deed = Box<dyn FnOnce() + Send>;
+
+    /// A disk during whose next call somebody else does something.
+    #[derive(Default)]
+    struct Slow {
+        disk: SimDisk,
+        meanwhile: Mutex<Option<Deed>>,
+        /// How often it wrote out what waits.
+        written_out: AtomicU64,
+    }
+
+    impl std::fmt::Debug for Slow {
+        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            self.disk.fmt(f)
+        }
+    }
+
+    impl Slow {
+        fn take_time(&self) -> &SimDisk {
+            let meanwhile = self.meanwhile.lock().unwrap().take();
+            if let Some(deed) = meanwhile {
+                deed();
+            }
+            &self.disk
+        }
+    }
+
+    impl Disk for Slow {
+        fn bytes(&self) -> io::Result<u64> {
+            self.disk.bytes()
+        }
+        fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            self.disk.read_at(offset, out)
+        }
+        fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            self.take_time().write_at(offset, data)
+        }
+        fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            self.take_time().write_durable(offset, data)
+        }
+        fn set_len(&self, len: u64) -> io::Result<()> {
+            self.take_time().set_len(len)
+        }
+        fn clear(&self, range: Range<u64>) -> io::Result<()> {
+            self.take_time().clear(range)
+        }
+        fn sync(&self) -> io::Result<()> {
+            self.take_time().sync()
+        }
+        fn write_out(&self) -> io::Result<()> {
+            self.written_out.fetch_add(1, Ordering::Relaxed);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn no_sync_finds_more_than_a_window_of_pages() {
+        COMMITS.set(true);
+        let disk = Arc::new(Slow::default());
+        let file = StateFile::new(Guard::new().over(Arc::clone(&disk) as _), 0);
+        let part = Backend(file);
+        part.set_len(4 * WINDOW_BYTES).unwrap();
+        for page in 1..3 * WINDOW_BYTES / BLOCK_BYTES {
+            let offset = page * BLOCK_BYTES;
+            part.write(offset, &[1; BLOCK_BYTES as usize]).unwrap();
+            let written_out = disk.written_out.load(Ordering::Relaxed);
+            assert_eq!(written_out, offset / WINDOW_BYTES, "page {page}");
+        }
+    }
+
+    /// redb writes from threads that only read, whatever the others do.
+    #[test]
+    fn what_is_written_while_another_thread_syncs_is_there() {
+        let disk = Arc::new(Slow::default());
+        let file = StateFile::new(Guard::new().over(Arc::clone(&disk) as _), 0);
+        let part = Backend(Arc::clone(&file));
+        part.set_len(16 * BLOCK_BYTES).unwrap();
+        let page = |byte| vec![byte; BLOCK_BYTES as usize];
+        part.write(4 * BLOCK_BYTES, &page(4)).unwrap();
+        let other = Backend(file);
+        *disk.meanwhile.lock().unwrap() = Some(Box::new(move || {
+            other.write(8 * BLOCK_BYTES, &page(8)).unwrap();
+        }));
+        part.sync_data().unwrap();
+        for byte in [4, 8] {
+            let mut found = page(0);
+            part.read(u64::from(byte) * BLOCK_BYTES, &mut found).unwrap();
+            assert!(found == page(byte), "page {byte}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Tracks the open read transactions of redb, so that the sweep does not punch a page that one of them can
+//! reach.
+
+use super::tables::StorageFailure;
+use crate::locks::lock;
+use redb::{Database, ReadTransaction, ReadableDatabase};
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, Weak};
+
+/// Proof that a read transaction may still be open. It must live as long as any table of that transaction.
+pub(crate) type ReadHold = Arc<()>;
+
+/// A read transaction that the sweep knows of.
+pub(crate) struct Reading {
+    pub(crate) transaction: ReadTransaction,
+    hold: ReadHold,
+}
+
+impl Reading {
+    pub(crate) fn hold(&self) -> ReadHold {
+        Arc::clone(&self.hold)
+    }
+}
+
+impl Deref for Reading {
+    type Target = ReadTransaction;
+
+    fn deref(&self) -> &ReadTransaction {
+        &self.transaction
+    }
+}
+
+/// Tells whether any read transaction is older than the last durable commit. Such a transaction can reach pages that the
+/// commit cannot.
+#[derive(Debug, Default)]
+pub(crate) struct ReadHolds(Mutex<(ReadHold, Vec<Weak<()>>)>);
+
+impl ReadHolds {
+    pub(crate) fn begin_read(&self, database: &Database) -> Result<Reading, StorageFailure> {
+        // The hold is taken first, so a transaction is never older than its hold.
+        let hold = Arc::clone(&lock(&self.0).0);
+        Ok(Reading {
+            transaction: database.begin_read()?,
+            hold,
+        })
+    }
+
+    /// Makes all holds so far old ones. Called after each durable commit.
+    pub(crate) fn renew(&self) {
+        let (current, old) = &mut *lock(&self.0);
+        old.retain(|hold| hold.strong_count() > 0);
+        old.push(Arc::downgrade(&std::mem::take(current)));
+    }
+
+    pub(crate) fn is_any_old(&self) -> bool {
+        lock(&self.0).1.iter().any(|hold| hold.strong_count() > 0)
+    }
+}

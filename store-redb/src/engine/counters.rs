@@ -1,0 +1,28 @@
+//! The counters behind the statistics of a store.
+
+use std::sync::atomic::AtomicU64;
+
+/// Plain counters; see `store::Stats`.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) commits: AtomicU64,
+    pub(crate) batches: AtomicU64,
+    pub(crate) entries: AtomicU64,
+    pub(crate) log_bytes: AtomicU64,
+    pub(crate) checkpoints: AtomicU64,
+    pub(crate) fetched: AtomicU64,
+    pub(crate) spilled: AtomicU64,
+    pub(crate) flushed_bytes: AtomicU64,
+    pub(crate) merged_bytes: AtomicU64,
+    pub(crate) staged_bytes: AtomicU64,
+    pub(crate) merges: AtomicU64,
+    pub(crate) sweeps: AtomicU64,
+    pub(crate) swept_bytes: AtomicU64,
+    pub(crate) loads: AtomicU64,
+    pub(crate) throttled_micros: AtomicU64,
+    pub(crate) scrub_passes: AtomicU64,
+    pub(crate) scrub_bytes: AtomicU64,
+    pub(crate) scrub_errors: AtomicU64,
+    /// When the last pass ended, in seconds since 1970; 0: none did.
+    pub(crate) scrub_ended: AtomicU64,
+}

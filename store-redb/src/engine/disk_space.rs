@@ -1,0 +1,344 @@
+//! Accounts for disk space. Only the file system's free space counts. The state file is sparse, and redb may write into a
+//! hole although it has free pages, so free pages count only after the sweep has returned them.
+//!
+//! Two rules keep the disk from ever being full:
+//!
+//! * Every batch checks the free space just before it is written. A flush leaves room for commits, a merge also for the
+//!   next flush, and a snapshot for everything.
+//! * Admission stops early enough that the next flush, a round of deletes and a merge step always fit. Deletes are flushed
+//!   as tombstones, merges drop the rows that they hide, and the sweep returns the pages. So deleting always frees space.
+//!
+//! The log has its space from the start.
+
+use super::Engine;
+use crate::limits::{
+    DELETES_FLUSH_AFTER, MARGIN_BYTES_MIN, MEMTABLE_ENTRY_OVERHEAD, NEED_BYTES_FIXED, PAGE_BYTES,
+    RECOUNT_BYTES, SHORT_SHARE,
+};
+use crate::locks::lock;
+use crate::runs::Geometry;
+use crate::state::memtable::Size;
+use multiraft::{Index, Space};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The bytes that a stored row takes beside its user key and value: three lengths, and its share of the filter.
+const ROW_OVERHEAD: u64 = 16;
+/// The bytes that the smallest extent takes beside its rows: its summary and its row in the table of objects, twice.
+const EXTENT_OVERHEAD: u64 = 512;
+
+/// The bound of a flush may be this many times what the flush takes, above all for deletes of long keys.
+const FLUSH_BOUND_EXCESS: u64 = 4;
+
+/// A better level is reported only this long after the last report. A worse one is reported at once.
+const RECOVERY_REPORT_PAUSE: Duration = Duration::from_secs(3);
+
+/// The space that must be free for each level of [`Space`].
+struct Needs {
+    /// With this much, the next flush should fit and so does a step of a merge, though not both at once.
+    progress: u64,
+    low: u64,
+    short: u64,
+    ample: u64,
+}
+
+impl Engine {
+    pub(crate) fn geometry(&self) -> Geometry {
+        Geometry::new(self.options.memtable_bytes, self.runs.shape().bytes)
+    }
+
+    /// Asks the disk for its free space, and returns the bytes that can be written.
+    pub(crate) fn read_free_space(&self) -> u64 {
+        // If the query fails, the previous values stay.
+        if let Ok(found) = self.state.space() {
+            self.space.free.store(found.free, Ordering::Relaxed);
+            self.space
+                .used
+                .store(found.used.min(self.state.bytes()), Ordering::Relaxed);
+        }
+        self.available()
+    }
+
+    /// Free pages that cannot be punched count only if the file system could also fill all holes, which redb may use first.
+    fn available(&self) -> u64 {
+        let (free, unpunched) = (self.space.free(), self.unpunched());
+        let holes = self.state.bytes().saturating_sub(self.space.used());
+        match unpunched > 0 && free >= holes + self.commit_reserve() {
+            true => free.saturating_add(unpunched),
+            false => free,
+        }
+    }
+
+    fn unpunched(&self) -> u64 {
+        self.space
+            .unpunched
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.state.written())
+    }
+
+    /// Records that the file system cannot punch holes. `live` bytes were in use when `written` bytes had been written.
+    pub(crate) fn note_unpunched(&self, live: u64, written: u64) {
+        self.space.can_punch.store(false, Ordering::Relaxed);
+        self.space.unpunched.store(
+            self.space.used().saturating_sub(live) + written,
+            Ordering::Relaxed,
+        );
+    }
+
+    /// Reads the free space, and reports a change of its level.
+    pub(crate) fn look_at_space(&self) {
+        self.read_free_space();
+        self.count_unapplied();
+        // The lock orders the reports of the two threads that look.
+        let mut reported = lock(&self.space.reported);
+        let now = self.disk_space();
+        if std::mem::replace(&mut reported.seen, now) != now {
+            self.wake_upkeep();
+        }
+        // Near a limit, the level changes with every checkpoint and sweep.
+        let is_paused = self.has_threads.load(Ordering::Relaxed)
+            && reported.at.is_some_and(|at| at.elapsed() < RECOVERY_REPORT_PAUSE);
+        if now > reported.level || now < reported.level && !is_paused {
+            (reported.level, reported.at) = (now, Some(Instant::now()));
+            self.options.on_space.iter().for_each(|tap| tap(now));
+        }
+    }
+
+    /// Returns an estimate of the bytes that a sweep would return.
+    pub(crate) fn reusable(&self) -> u64 {
+        let objects = self.runs.ledger.object_bytes.load(Ordering::Relaxed);
+        let file = if self.space.free() == u64::MAX {
+            self.state.bytes()
+        } else {
+            self.space.used()
+        };
+        match self.runs.shape().has_legacy && self.space.freed() >= u64::MAX / 2 {
+            true => self.space.freed() - u64::MAX / 2, // the size of the rows of format 2 is not known
+            false => self.space.freed().min(file.saturating_sub(objects)),
+        }
+    }
+
+    /// Returns the level of the free space, and the bytes that may be written before the level falls. The bytes are `None`
+    /// if deletes must wait until the earlier ones are flushed and merged.
+    pub(crate) fn disk_room(&self) -> (Space, Option<u64>) {
+        let available = self.available();
+        let mut needs = self.needs();
+        // Entries that were applied since the last count are counted twice. That matters only near the limit.
+        if available < needs.ample && self.space.appended.load(Ordering::Relaxed) >= RECOUNT_BYTES {
+            self.count_unapplied();
+            needs = self.needs();
+        }
+        let levels = [
+            (Space::Ample, needs.ample),
+            (Space::Short, needs.short),
+            (Space::Low, needs.low),
+        ];
+        let level = levels
+            .into_iter()
+            .find_map(|(space, need)| Some((space, Some(available.checked_sub(need)?))));
+        let (mut space, slack) = level.unwrap_or(match available >= needs.progress {
+            true => (Space::Low, None),
+            false => (Space::Gone, Some(0)),
+        });
+        if self.space.holds_tail.load(Ordering::Relaxed) {
+            space = space.max(Space::Short); // so that the program truncates its logs before the ring is full
+        }
+        self.space.state.store(space as u8, Ordering::Relaxed);
+        (space, slack)
+    }
+
+    pub(crate) fn disk_space(&self) -> Space {
+        self.disk_room().0
+    }
+
+    pub(crate) fn is_space_ample(&self) -> bool {
+        self.space.state.load(Ordering::Relaxed) == Space::Ample as u8
+    }
+
+    /// Returns the space that must be free for the state to grow.
+    pub(crate) fn needed(&self) -> u64 {
+        self.needs().ample
+    }
+
+    /// Returns the space that a snapshot must leave free, so that clients can go on writing.
+    pub(crate) fn needed_beside_snapshot(&self) -> u64 {
+        self.needed() + (self.options.memtable_bytes / SHORT_SHARE).max(MARGIN_BYTES_MIN)
+    }
+
+    /// Returns the space that must be free for deletes to be accepted.
+    pub(crate) fn needed_for_deletes(&self) -> u64 {
+        self.needs().low
+    }
+
+    fn needs(&self) -> Needs {
+        let memtable = self.options.memtable_bytes;
+        let flush = self.flush_need();
+        // A small store cannot need more for a merge than it holds.
+        let stored = self.runs.shape().bytes.max(self.space.used());
+        let geometry = self.geometry();
+        let reserve = flush + self.commit_reserve() + geometry.merge_reserve().min(2 * (stored + flush));
+        // The last entry of a turn may exceed the turn's room.
+        let entry = (self.record_bytes_max() as u64).min(memtable / 4);
+        let short = reserve + (memtable / SHORT_SHARE).max(MARGIN_BYTES_MIN) + entry / 2;
+        // If merges have nothing left to free, only more deletes can help. They may then use the reserve, but for one step.
+        let low = match self.space.is_settled.load(Ordering::Relaxed) {
+            true => reserve.min(flush + self.commit_reserve() + 2 * geometry.step_bytes()),
+            false => reserve,
+        };
+        Needs {
+            progress: self.commit_reserve() + (flush / FLUSH_BOUND_EXCESS).max(2 * geometry.step_bytes()),
+            low,
+            short,
+            ample: short + entry,
+        }
+    }
+
+    /// Returns an upper bound of what flushing all accepted writes takes.
+    pub(crate) fn flush_need(&self) -> u64 {
+        let [unapplied, appended] =
+            [&self.space.unapplied, &self.space.appended].map(|bytes| bytes.load(Ordering::Relaxed));
+        self.flush_bound(self.memtable_size()) + (unapplied + appended) / 4 * 5
+    }
+
+    /// A key is stored in its row and may be repeated in the index. Each partition gets an extent with a partly filled page.
+    fn flush_bound(&self, size: Size) -> u64 {
+        let extents = self.runs.shape().partitions.min(size.entries);
+        let rows = size
+            .bytes
+            .saturating_sub(size.entries * (MEMTABLE_ENTRY_OVERHEAD - ROW_OVERHEAD));
+        // Small extents share pages, which are at least half full.
+        let padding = (extents * 4 * PAGE_BYTES).min(rows + 2 * size.key_bytes + extents * EXTENT_OVERHEAD);
+        (rows + size.key_bytes) / 8 * 9 + padding
+    }
+
+    /// Returns the space for a few durable commits. Each writes redb's allocator state, and may write every partition.
+    pub(crate) fn commit_reserve(&self) -> u64 {
+        let shape = self.runs.shape();
+        NEED_BYTES_FIXED
+            + 3 * (self.state.bytes() / PAGE_BYTES / 2 + 8 * shape.parts + 256 * shape.partitions)
+    }
+
+    /// Counts the entries that are in the log or on their way there, and that no memtable reflects yet.
+    fn count_unapplied(&self) {
+        let queued = {
+            let queue = lock(&self.log.queue);
+            self.space.appended.store(0, Ordering::Relaxed);
+            queue.ring_bytes()
+        };
+        if self.space.free() / 4 > self.options.ring_bytes + 4 * self.options.memtable_bytes {
+            return self.space.unapplied.store(0, Ordering::Relaxed); // even a full ring would not matter
+        }
+        let index = lock(&self.log.index);
+        let mut applied = std::collections::BTreeMap::new();
+        for worker in 0..self.options.workers {
+            let memory = self.memory(worker);
+            let tables = memory
+                .frozen
+                .iter()
+                .map(|frozen| &frozen.table)
+                .chain([&memory.active]);
+            let groups = tables.flat_map(|table| &table.groups);
+            applied.extend(groups.filter_map(|(group, progress)| Some((*group, progress.applied?.index))));
+        }
+        let entries = index.groups.iter().flat_map(|(group, log)| {
+            let applied = log
+                .applied
+                .index
+                .max(applied.get(group).copied().unwrap_or_default());
+            (applied.0 + 1..=log.last().0).filter_map(|at| log.placed(Index(at)))
+        });
+        let logged: u64 = entries.map(|placed| placed.length() as u64).sum();
+        self.space.unapplied.store(queued + logged, Ordering::Relaxed);
+    }
+
+    /// Returns the size of the memtables at which a checkpoint starts. It shrinks as the disk fills, because the estimate
+    /// for memtables is larger than what their flush takes.
+    pub(crate) fn memtable_limit(&self) -> u64 {
+        let configured = self.options.memtable_bytes;
+        match self.is_space_ample() {
+            true => {
+                (self.available().saturating_sub(configured) / 8).clamp(configured / SHORT_SHARE, configured)
+            }
+            false => configured / SHORT_SHARE,
+        }
+    }
+
+    /// Returns `true` if flushing memtables of this `size` is worth a try. The bound ignores compression and dropped
+    /// tombstones, and every batch checks the space again. If the bound does not fit, snapshots that are being sent are
+    /// aborted, because they may pin extents that merges have replaced.
+    pub(crate) fn may_flush(&self, size: Size) -> bool {
+        let (spare, bound) = (
+            self.read_free_space().checked_sub(self.commit_reserve()),
+            self.flush_bound(size),
+        );
+        if spare < Some(bound) {
+            self.abort_snapshots(Duration::ZERO);
+        }
+        let may_fit = spare >= Some(bound / FLUSH_BOUND_EXCESS);
+        self.space.is_blocked.fetch_or(!may_fit, Ordering::Relaxed);
+        may_fit
+    }
+
+    /// Returns `true` if one step of a merge fits beside the next flush.
+    pub(crate) fn may_merge(&self) -> bool {
+        self.available() >= self.needed_for_merge()
+    }
+
+    /// Returns the space for the next flush and one step of a merge.
+    pub(crate) fn needed_for_merge(&self) -> u64 {
+        let geometry = self.geometry();
+        let step = (geometry.step_bytes() + geometry.batch_bytes()).min(2 * self.space.used());
+        self.flush_need() + self.commit_reserve() + step
+    }
+
+    /// Returns how many bytes the next merge may write before it publishes. It leaves half of the spare room to clients.
+    pub(crate) fn merge_budget(&self) -> u64 {
+        let geometry = self.geometry();
+        let spare = self.available().saturating_sub(self.needed());
+        (spare / 2).clamp(geometry.step_bytes(), 2 * geometry.partition_bytes)
+    }
+
+    /// Returns `true` if enough pages are free to be worth a sweep.
+    pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
+        let (reusable, geometry) = (self.reusable(), self.geometry());
+        let is_wanted = self.space.wants_sweep.swap(false, Ordering::Relaxed) || is_idle;
+        if self.space.freed() == 0 {
+            false
+        } else if !self.is_space_ample() {
+            // Every checkpoint frees a little. Sweeping after each would leave no time for merges.
+            self.abort_overdue_snapshots();
+            let has_merges = self.may_merge() && !self.space.is_settled.load(Ordering::Relaxed);
+            !has_merges || self.space.freed() >= geometry.batch_bytes()
+        } else if self.available() - self.needed().min(self.available()) < 4 * geometry.partition_bytes {
+            reusable >= geometry.step_bytes()
+        } else {
+            is_wanted && reusable >= (self.runs.shape().bytes / 16).max(geometry.batch_bytes())
+        }
+    }
+
+    /// Starts a checkpoint before its time, so that deletes free space. Called once a second while no checkpoint runs.
+    pub(crate) fn hurry_checkpoint(&self) {
+        // The rows of a replaced or removed replica are deleted only after a checkpoint.
+        if self.available() < self.needed_beside_snapshot()
+            && !lock(&self.log.index).lifecycle.dying.is_empty()
+        {
+            return self.want_cut();
+        }
+        let (size, mut hurry) = (self.active_size(), lock(&self.space.hurry));
+        hurry.deletes_since = (size.tombstones > 0).then(|| hurry.deletes_since.unwrap_or_else(Instant::now));
+        let is_due = if self.is_space_ample() {
+            hurry
+                .deletes_since
+                .is_some_and(|since| since.elapsed() >= DELETES_FLUSH_AFTER)
+        } else {
+            // Two more checkpoints release the log, and remove truncated entries from the cold table.
+            hurry.settled = if size.bytes > 0 { 0 } else { hurry.settled + 1 };
+            hurry.settled <= 2 || self.space.holds_tail.load(Ordering::Relaxed)
+        };
+        if is_due {
+            hurry.deletes_since = None;
+            drop(hurry);
+            self.want_cut();
+        }
+    }
+}

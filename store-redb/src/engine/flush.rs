@@ -1,0 +1,110 @@
+//! Writes rows from memory as extents: the frozen memtables of a checkpoint, and the rows of snapshots that arrive. The
+//! caller publishes the extents.
+
+use super::Engine;
+use super::transaction::WriteError;
+use crate::format::slot::Slot;
+use crate::runs::{NewExtent, RunWriter, Value, Version, hash_of};
+use crate::state::memtable::Frozen;
+use crate::state::stagings::StagedRows;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The garbage that writes cause is estimated from one key in this many. Tombstones are all looked up.
+const SAMPLE_ONE_IN: u64 = 8;
+/// The bytes that a tombstone takes beside its user key, roughly.
+const TOMBSTONE_BYTES: usize = 6;
+
+/// A row in memory. `None` is a tombstone.
+type Row<'a> = (Slot, &'a [u8], Option<&'a [u8]>);
+
+impl Engine {
+    /// Writes the frozen memtables of all workers.
+    pub(crate) fn flush(&self, frozen: &[Arc<Frozen>]) -> Result<Vec<NewExtent>, WriteError> {
+        let slots = frozen.iter().flat_map(|frozen| &frozen.table.slots);
+        let rows = slots.flat_map(|(slot, pairs)| {
+            pairs
+                .iter()
+                .map(|(key, value)| (*slot, &key[..], value.as_deref()))
+        });
+        let mut rows: Vec<Row<'_>> = rows.collect();
+        if frozen.len() > 1 {
+            // Two workers can share a slot, but never a key.
+            rows.sort_by_key(|(slot, key, _)| (*slot, *key));
+        }
+        let (extents, bytes) = self.write_rows(rows, self.commit_reserve(), false)?;
+        self.counters.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(extents)
+    }
+
+    /// Writes pieces of snapshots, if `keep_free` bytes of the disk stay free.
+    pub(crate) fn write_staged(
+        &self,
+        pieces: &[StagedRows],
+        keep_free: u64,
+    ) -> Result<Vec<NewExtent>, WriteError> {
+        // Of equal keys, the last one counts.
+        let mut sorted = BTreeMap::new();
+        for piece in pieces {
+            sorted.extend(
+                piece
+                    .rows
+                    .iter()
+                    .map(|(key, value)| ((piece.slot, &key[..]), &value[..])),
+            );
+        }
+        let rows = sorted
+            .into_iter()
+            .map(|((slot, key), value)| (slot, key, Some(value)));
+        let (extents, bytes) = self.write_rows(rows, keep_free, true)?;
+        self.counters.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(extents)
+    }
+
+    /// Writes rows that are in key order. Returns their extents, and the number of bytes that were written.
+    ///
+    /// If an extent held rows of two snapshots, it would overlap the next pieces of both, and each commit would add a run.
+    /// `separates_slots` prevents that. A checkpoint may hold thousands of slots, so it does not use it.
+    fn write_rows<'a>(
+        &self,
+        rows: impl IntoIterator<Item = Row<'a>>,
+        keep_free: u64,
+        separates_slots: bool,
+    ) -> Result<(Vec<NewExtent>, u64), WriteError> {
+        let version: Arc<Version> = Arc::clone(&self.runs.view()?.version);
+        let mut writer = RunWriter::new(&self.runs, self.geometry());
+        let (mut partition, mut key) = (&version.partitions[0], Vec::new());
+        let mut last_slot = None;
+        for (slot, user_key, value) in rows {
+            if last_slot.replace(slot) != Some(slot) && separates_slots {
+                writer.end_extent();
+            }
+            slot.put_key(user_key, &mut key);
+            if partition.keys.end <= key {
+                writer.end_extent();
+                partition = version.partition_of(&key);
+            }
+            let (hash, mut garbage) = (hash_of(&key), 0);
+            if value.is_none() {
+                let hidden = self.runs.hidden_by(&partition.runs, &key, hash)?;
+                if !hidden.may_exist && version.legacy_of(&key).is_none() {
+                    continue; // so a short queue leaves nothing on the disk
+                }
+                garbage = hidden.bytes.max(0) + (user_key.len() + TOMBSTONE_BYTES) as i64;
+            } else if hash.is_multiple_of(SAMPLE_ONE_IN) {
+                garbage = self.runs.hidden_by(&partition.runs, &key, hash)?.bytes * SAMPLE_ONE_IN as i64;
+            }
+            writer.push(&key, value.map_or(Value::Tombstone, Value::Inline), None)?;
+            writer.add_garbage(garbage);
+            if let Some(batch) = writer.take_full_batch() {
+                self.write_batch(&batch, keep_free)?;
+            }
+        }
+        writer.end_extent();
+        let bytes = writer.written_bytes();
+        let (extents, batch) = writer.finish();
+        self.write_batch(&batch, keep_free)?;
+        Ok((extents, bytes))
+    }
+}

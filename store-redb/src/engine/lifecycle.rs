@@ -1,0 +1,59 @@
+//! Turns the replica creations and snapshot installs of a batch into the events that its log record holds.
+
+use super::Engine;
+use crate::format::span::Places;
+use crate::locks::lock;
+use crate::log::record::{BirthEvent, Event, InstallEvent};
+use multiraft::{Birth, LogBatch};
+use std::sync::Arc;
+
+impl Engine {
+    /// What a batch does to its groups' existence, in order; its tombstones come after its writes.
+    pub(crate) fn events(&self, worker: usize, batch: &LogBatch) -> Vec<Event> {
+        self.check_settled(batch);
+        let births = batch.births.iter().map(|birth| {
+            Event::Born(BirthEvent {
+                places: self.place_newborn(worker, birth),
+                birth: birth.clone(),
+            })
+        });
+        let installs = batch.installs.iter().map(|install| {
+            Event::Installed(InstallEvent {
+                places: Arc::new(Places::whole(self.take_staged(install.staging))),
+                install: install.clone(),
+                worker,
+            })
+        });
+        births.chain(installs).collect()
+    }
+
+    /// A group that a child needs is neither replaced nor removed; the children of this batch count.
+    fn check_settled(&self, batch: &LogBatch) {
+        if batch.births.is_empty() && batch.installs.is_empty() && batch.tombstones.is_empty() {
+            return; // the usual batch: not even a look at the index
+        }
+        let mut index = lock(&self.log.index);
+        for birth in &batch.births {
+            if let Some(split) = birth.split {
+                index.lifecycle.expected.insert(birth.group, split.parent);
+            }
+        }
+        let installed = batch.installs.iter().map(|install| install.group);
+        let removed = batch.tombstones.iter().map(|tombstone| tombstone.group);
+        for group in installed.chain(removed) {
+            assert!(index.is_settled(group), "a child of {group} needs its replay");
+        }
+    }
+
+    /// Where a new replica's data will live. A split has said so already.
+    fn place_newborn(&self, worker: usize, birth: &Birth) -> Arc<Places> {
+        let mut memory = self.memory(worker);
+        if birth.split.is_some() {
+            return Arc::clone(memory.places(birth.group));
+        }
+        memory.drop_group(birth.group);
+        let places = Arc::new(Places::whole(self.new_slot()));
+        memory.places.insert(birth.group, Arc::clone(&places));
+        places
+    }
+}

@@ -1,0 +1,103 @@
+//! Carries out one merge: reads the chosen runs of a partition, writes the rows that are still needed as one run, and
+//! publishes it in their place. A merge that also reads the tables of format 2 converts them.
+//!
+//! A merge has a budget of bytes. If it runs out, the partition is split at that key, and the rest is a later merge. So a
+//! merge needs no more disk space than its budget, and a crash loses only one step.
+
+use super::Engine;
+use super::transaction::WriteError;
+use crate::locks::lock;
+use crate::runs::{Choice, Cursor, Legacy, NewExtent, RunWriter, Value, Version, hash_of, key_after};
+use crate::seeded::{self, RunBug};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// A conversion deletes the rows of a step in one transaction, so it reads no more than this many steps' bytes.
+const CONVERSION_STEPS: u64 = 2;
+
+impl Engine {
+    /// Merges the runs of `version` that `choice` names.
+    pub(crate) fn merge(&self, version: Arc<Version>, choice: Choice) -> Result<(), WriteError> {
+        let (output, end) = self.write_merged(&version, &choice)?;
+        drop(version); // it would pin the extents that this merge and others retire
+        let mut converted = 0;
+        self.writer().publish(
+            |next| {
+                if choice.converts {
+                    converted = Legacy::delete_before(&next.transaction, &end)?;
+                }
+                next.version.replace(&self.runs, &choice, &end, &output)
+            },
+            |_| {},
+        )?;
+        if seeded::is_on(RunBug::DeletesPinned) {
+            let inputs = choice.inputs().iter().flat_map(|run| &run.parts);
+            lock(&self.runs.ledger.trash).extend(inputs.map(|part| (part.extent.object.id, 0)));
+        }
+        // The pages of format 2 were about half full.
+        self.space.note_freed(2 * converted);
+        self.counters.merges.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Writes the output. Returns it, and the key before which the merge is complete.
+    fn write_merged(
+        &self,
+        version: &Version,
+        choice: &Choice,
+    ) -> Result<(Vec<NewExtent>, Bytes), WriteError> {
+        let geometry = self.geometry();
+        let (budget, mut end) = (self.merge_budget(), choice.partition.keys.end.clone());
+        let legacy = version.legacy.as_ref().filter(|_| choice.converts);
+        let mut cursor = Cursor::over(choice.inputs(), legacy, &choice.partition.keys);
+        let mut writer = RunWriter::new(&self.runs, geometry);
+        let mut next_pause = geometry.batch_bytes();
+        while cursor.advance(&self.runs)? {
+            let (key, value) = (cursor.key(), cursor.value());
+            let is_needed = match value {
+                Value::Tombstone => self.needs_tombstone(version, choice, key)?,
+                _ => {
+                    cursor.extent().is_some()
+                        || !seeded::is_on(RunBug::ConversionSkipsRows)
+                        || !hash_of(key).is_multiple_of(8)
+                }
+            };
+            if is_needed {
+                writer.push(key, value, cursor.extent())?;
+            }
+            if let Some(batch) = writer.take_full_batch() {
+                self.write_batch(&batch, self.flush_need() + self.commit_reserve())?;
+            }
+            let has_converted =
+                choice.converts && cursor.passed_bytes >= CONVERSION_STEPS * geometry.step_bytes();
+            if writer.written_bytes() >= budget || has_converted {
+                end = end.min(key_after(key));
+                break;
+            }
+            if cursor.passed_bytes >= next_pause {
+                next_pause = cursor.passed_bytes + geometry.batch_bytes();
+                if self.is_stopping() {
+                    return Err(WriteError::Stopping);
+                }
+                self.stage_once(); // a snapshot must not wait for a whole merge
+            }
+        }
+        writer.end_extent();
+        self.counters
+            .merged_bytes
+            .fetch_add(writer.written_bytes(), Ordering::Relaxed);
+        let (output, batch) = writer.finish();
+        self.write_batch(&batch, self.flush_need() + self.commit_reserve())?;
+        Ok((output, end))
+    }
+
+    /// Returns `true` if a row that the merge does not read may have this key.
+    fn needs_tombstone(&self, version: &Version, choice: &Choice, key: &[u8]) -> Result<bool, WriteError> {
+        if !choice.converts && version.legacy_of(key).is_some() {
+            return Ok(true);
+        }
+        let hidden = self.runs.hidden_by(choice.older(), key, hash_of(key))?;
+        Ok(hidden.may_exist && !seeded::is_on(RunBug::DropsTombstones))
+    }
+}

@@ -1,0 +1,201 @@
+//! The merge thread. It takes one step at a time, the most urgent first: it stages snapshots, deletes dropped objects,
+//! removes rows that no group maps, returns free pages to the file system, and splits, joins and merges partitions.
+//!
+//! This thread alone narrows parts and changes the borders of partitions, so those stay as they are while it merges.
+//! Checkpoints only add parts.
+
+use super::Engine;
+use super::transaction::{Publication, WriteError};
+use crate::database::tables::StorageFailure;
+use crate::limits::{DELETED_BYTES_MAX, IDLE_AFTER, SPACE_INTERVAL};
+use crate::locks::lock;
+use crate::runs::{Access, Choice, Cursor, Direction, Eagerness, KeyRange, Version, delete_objects};
+use crate::state::merge_work::MergeWork;
+use bytes::Bytes;
+use multiraft::Space;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+
+/// Merges that scans request take at most one part in this many of the thread's time.
+const SCAN_MERGE_SHARE: u32 = 4;
+
+impl Engine {
+    /// Tells the merge thread to look for work.
+    pub(crate) fn wake_upkeep(&self) {
+        lock(&self.merge_work).is_woken = true;
+        self.merge_wake.notify_one();
+    }
+
+    /// Requests a full merge of the partition that contains `key`, because a scan passed many dead rows there.
+    pub(crate) fn report_litter(&self, key: Bytes) {
+        lock(&self.merge_work).littered = Some(key);
+        self.wake_upkeep();
+    }
+
+    /// Takes one step. Returns `false` if there is nothing to do, or no disk space to do it.
+    pub(crate) fn tidy_once(&self, is_idle: bool) -> bool {
+        // Both get a turn, so that a stream of snapshots cannot starve the rest.
+        let has_staged = self.stage_once();
+        let result = self.tidy(is_idle);
+        self.space
+            .is_settled
+            .store(matches!(result, Ok(false)), Ordering::Relaxed);
+        let is_done = self.outcome("merge or delete stored rows", result) == Some(true) || has_staged;
+        if is_done {
+            self.look_at_space();
+        }
+        is_done
+    }
+
+    fn tidy(&self, is_idle: bool) -> Result<bool, WriteError> {
+        if self.read_free_space() < self.commit_reserve() / 2 {
+            return Err(WriteError::NoSpace);
+        }
+        if self.delete_trash()? || self.remove_unmapped()? || self.is_sweep_due(is_idle) && self.sweep()? {
+            return Ok(true);
+        }
+        let (version, geometry) = (Arc::clone(&self.runs.view()?.version), self.geometry());
+        let eagerness = match (self.disk_space(), is_idle) {
+            (Space::Ample, false) => Eagerness::Busy,
+            (Space::Ample, true) => Eagerness::Idle,
+            (Space::Short, _) => Eagerness::Short,
+            (Space::Low | Space::Gone, _) => Eagerness::Desperate,
+        };
+        if let Some(key) = version.next_split(geometry) {
+            self.writer()
+                .publish(|next| next.version.split_at(&self.runs, &key), |_| {})?;
+        } else if let Some(key) = version.next_join(geometry, eagerness) {
+            let join = |next: &mut Publication| {
+                next.version.join_at(&key);
+                Ok(())
+            };
+            self.writer().publish(join, |_| {})?;
+        } else if !self.may_merge() {
+            return Err(WriteError::NoSpace);
+        } else if let Some(choice) = self.take_littered(&version) {
+            let began = Instant::now();
+            self.merge(version, choice)?;
+            lock(&self.merge_work).littered_pause = Some(began + began.elapsed() * SCAN_MERGE_SHARE);
+        } else if let Some(choice) = version.next_merge(geometry, eagerness) {
+            self.merge(version, choice)?;
+        } else {
+            return Ok(eagerness >= Eagerness::Short && self.space.freed() > 0 && self.sweep()?);
+        }
+        Ok(true)
+    }
+
+    /// Returns the merge that a scan has requested, if it is time for one.
+    fn take_littered(&self, version: &Version) -> Option<Choice> {
+        let mut upkeep = lock(&self.merge_work);
+        let is_paused = upkeep.littered_pause.is_some_and(|until| Instant::now() < until);
+        // Without threads, no decision may depend on the time.
+        let key = upkeep
+            .littered
+            .take_if(|_| !is_paused || !self.has_threads.load(Ordering::Relaxed))?;
+        // Tombstones over rows of format 2 would be kept.
+        let partition = version.partition_of(&key);
+        (partition.runs.len() > 1 && version.legacy_of(&key).is_none()).then(|| Choice::full(partition))
+    }
+
+    /// Deletes some of the objects that were dropped. Returns `false` if there are none.
+    fn delete_trash(&self) -> Result<bool, StorageFailure> {
+        let (mut ids, mut bytes) = (Vec::new(), 0);
+        {
+            let mut trash = lock(&self.runs.ledger.trash);
+            trash.sort_unstable();
+            while bytes < DELETED_BYTES_MAX
+                && let Some((id, length)) = trash.pop()
+            {
+                ids.push(id);
+                bytes += length;
+            }
+        }
+        if ids.is_empty() {
+            return Ok(false);
+        }
+        ids.reverse();
+        self.writer()
+            .commit_lazily(|transaction| delete_objects(transaction, &ids))?;
+        self.space.note_freed(bytes);
+        Ok(true)
+    }
+
+    /// Returns `true` if rows may be left that no group maps.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn has_unmapped_rows(&self) -> bool {
+        let mut ranges = lock(&self.merge_work).unmapped.clone();
+        ranges.extend_from_slice(&lock(&self.merge_work).unconverted);
+        ranges.extend(lock(&self.log.index).lifecycle.dead.iter().map(KeyRange::of));
+        let version = Arc::clone(&self.runs.view().expect("the store is open").version);
+        ranges
+            .iter()
+            .any(|range| self.has_rows(&version, range).expect("the disk works"))
+    }
+
+    fn has_rows(&self, version: &Arc<Version>, range: &KeyRange) -> Result<bool, StorageFailure> {
+        Ok(Cursor::new(version, range.clone(), Direction::Forward, Access::Blocking).advance(&self.runs)?)
+    }
+
+    /// Removes the rows that no group maps (rule L8). Returns `false` if there are none.
+    fn remove_unmapped(&self) -> Result<bool, WriteError> {
+        let dead = std::mem::take(&mut lock(&self.log.index).lifecycle.dead);
+        let mut version = Version::clone(&self.runs.view()?.version);
+        let legacy = version.legacy.take();
+        let is_converted = |range: &KeyRange| legacy.as_ref().is_none_or(|legacy| range.end <= legacy.start);
+        let ranges = {
+            let upkeep = &mut *lock(&self.merge_work);
+            let mut ranges = std::mem::take(&mut upkeep.unmapped);
+            ranges.extend(dead.iter().map(KeyRange::of));
+            ranges.extend(upkeep.unconverted.extract_if(.., |range| is_converted(range)));
+            upkeep
+                .unconverted
+                .extend(ranges.iter().filter(|range| !is_converted(range)).cloned());
+            ranges
+        };
+        let version = Arc::new(version);
+        let mut occupied = Vec::new();
+        for range in ranges {
+            if self.is_stopping() {
+                return Err(WriteError::Stopping); // the next start finds them again
+            } else if self.has_rows(&version, &range)? {
+                occupied.push(range);
+            }
+        }
+        if occupied.is_empty() {
+            return Ok(false);
+        }
+        let remove = |version: &mut Version| {
+            occupied
+                .iter()
+                .try_for_each(|range| version.remove(&self.runs, range))
+        };
+        self.writer().publish(|next| remove(&mut next.version), |_| {})?;
+        Ok(true)
+    }
+
+    /// Runs the merge thread.
+    pub(crate) fn tidy_until_stopped(&self) {
+        let (mut checkpoints, mut quiet_since) = (0, Instant::now());
+        let mut reviewed = Instant::now();
+        while !self.is_stopping() {
+            let count = self.counters.checkpoints.load(Ordering::Relaxed);
+            if std::mem::replace(&mut checkpoints, count) != count {
+                quiet_since = Instant::now();
+            }
+            if reviewed.elapsed() >= IDLE_AFTER {
+                // Under a steady load, too, free pages are returned from time to time.
+                self.space.wants_sweep.store(true, Ordering::Relaxed);
+                reviewed = Instant::now();
+            }
+            if !self.tidy_once(quiet_since.elapsed() >= IDLE_AFTER) {
+                let is_quiet =
+                    |upkeep: &mut MergeWork| !std::mem::take(&mut upkeep.is_woken) && !self.is_stopping();
+                let waited =
+                    self.merge_wake
+                        .wait_timeout_while(lock(&self.merge_work), SPACE_INTERVAL, is_quiet);
+                drop(waited.unwrap_or_else(PoisonError::into_inner));
+            }
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! The state that all threads of an open store share, and the steps that those threads run.
+//!
+//! [`Engine`] owns the two files and the data structures of `log/`, `state/` and `runs/`, which do not depend
+//! on it. The files in this folder add the methods that need several of those parts. This file constructs the
+//! engine, stops its threads, and exits the process after a fatal disk error.
+//!
+//! * `committer.rs` writes the log, and `fetcher.rs` reads old entries back.
+//! * `lifecycle.rs` prepares the log events that create replicas and install snapshots.
+//! * `checkpoint.rs` runs checkpoints, and `flush.rs` writes rows from memory as extents.
+//! * `merge_thread.rs` schedules background work: merges (`merge.rs`), incoming snapshots (`staging.rs`), and
+//!   the return of free pages to the file system (`sweep.rs`).
+//! * `transaction.rs` serializes the write transactions on the state file.
+//! * `read_pool.rs` reads from disk for the workers.
+//! * `readers.rs` aborts outgoing snapshots.
+//! * `backpressure.rs` slows or rejects writes, and `disk_space.rs` keeps the disk from filling up.
+//! * `scrubber.rs` verifies checksums in the background.
+//! * `counters.rs` and `statistics.rs` provide the figures for metrics.
+
+mod backpressure;
+mod checkpoint;
+pub(crate) mod committer;
+mod counters;
+mod disk_space;
+mod fetcher;
+mod flush;
+mod lifecycle;
+mod merge;
+mod merge_thread;
+mod read_pool;
+mod readers;
+pub(crate) mod scrubber;
+mod staging;
+pub(crate) mod statistics;
+mod sweep;
+pub(crate) mod transaction;
+
+use crate::database::file::StateFile;
+use crate::database::reading::ReadHolds;
+use crate::database::tables::StorageFailure;
+use crate::disk::guard::Guard;
+use crate::error::ExitReason;
+use crate::format::header::IdentityRow;
+use crate::format::slot::Slot;
+use crate::limits::HANG_STEPS;
+use crate::locks::lock;
+use crate::log::Log;
+use crate::log::file::LogFile;
+use crate::log::index::LogIndex;
+use crate::log::ring::Ring;
+use crate::options::Options;
+use crate::runs::Runs;
+use crate::scrub::Scrub;
+use crate::state::Snapshots;
+use crate::state::checkpoints::Checkpoints;
+use crate::state::loads::Loads;
+use crate::state::memtable::totals::Memtables;
+use crate::state::memtable::{Size, WorkerMemtables};
+use crate::state::merge_work::MergeWork;
+use crate::state::space_ledger::SpaceLedger;
+use counters::Counters;
+use multiraft::{Completion, CompletionSink};
+use redb::Database;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
+
+/// The shared parts of an open store. Completions are delivered without any lock held.
+///
+/// Locks are taken in this order:
+///
+/// 1. `scrub`, `state_writer` and `snapshots.readers`
+/// 2. the locks in `runs` and `read_holds`, then `database`
+/// 3. `checkpoints.cuts` and `snapshots.stagings`
+/// 4. the locks in `log`, in the order of its fields
+/// 5. the memtables of one worker, and never those of two workers at once
+/// 6. `merge_work`, `loads`, `remembered` and the locks in `space`
+pub(crate) struct Engine {
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) log: Log,
+    pub(crate) state: Arc<StateFile>,
+    pub(crate) options: Options,
+    pub(crate) incarnation: u64,
+    /// Held while a slice is scrubbed.
+    pub(crate) scrub: Mutex<Scrub>,
+    /// The store stops.
+    pub(crate) scrub_wake: Condvar,
+    /// Held during a transaction that writes to the state file.
+    pub(crate) state_writer: Mutex<()>,
+    pub(crate) runs: Runs,
+    pub(crate) read_holds: ReadHolds,
+    /// `None` once closed.
+    pub(crate) database: RwLock<Option<Database>>,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) snapshots: Snapshots,
+    memtables: Memtables,
+    pub(crate) merge_work: Mutex<MergeWork>,
+    /// The merge thread may have work, or the store stops.
+    pub(crate) merge_wake: Condvar,
+    pub(crate) loads: Mutex<Loads>,
+    /// Another thread of the pool is wanted, or the store stops.
+    pub(crate) load_work: Condvar,
+    /// The identity row, as last committed.
+    pub(crate) remembered: Mutex<IdentityRow>,
+    pub(crate) stopping: AtomicBool,
+    /// The store stops, and waits for no checkpoint that takes long.
+    pub(crate) is_hurried: AtomicBool,
+    /// False: whoever waits for something takes the steps that bring it.
+    pub(crate) has_threads: AtomicBool,
+    pub(crate) sinks: OnceLock<Vec<Arc<dyn CompletionSink>>>,
+    slots: AtomicU32,
+    pub(crate) counters: Counters,
+    pub(crate) space: SpaceLedger,
+}
+
+/// What recovery hands to a new engine.
+pub(crate) struct Parts {
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) log: LogFile,
+    pub(crate) state: Arc<StateFile>,
+    pub(crate) database: Database,
+    pub(crate) remembered: IdentityRow,
+    pub(crate) options: Options,
+    pub(crate) index: LogIndex,
+    pub(crate) ring: Ring,
+    pub(crate) memories: Vec<WorkerMemtables>,
+    pub(crate) runs: Runs,
+    pub(crate) read_holds: ReadHolds,
+    pub(crate) merge_work: MergeWork,
+}
+
+impl Engine {
+    pub(crate) fn new(parts: Parts) -> Engine {
+        let workers = parts.options.workers;
+        assert_eq!(parts.memories.len(), workers, "one memory per worker");
+        let used = parts.ring.used();
+        let header = parts.log.header();
+        Engine {
+            guard: parts.guard,
+            log: Log::new(parts.log, parts.index, parts.ring, workers),
+            state: parts.state,
+            remembered: Mutex::new(parts.remembered),
+            incarnation: header.incarnation,
+            scrub: Mutex::default(),
+            scrub_wake: Condvar::new(),
+            state_writer: Mutex::default(),
+            runs: parts.runs,
+            read_holds: parts.read_holds,
+            merge_work: Mutex::new(parts.merge_work),
+            merge_wake: Condvar::new(),
+            loads: Mutex::new(Loads::new(workers)),
+            load_work: Condvar::new(),
+            database: RwLock::new(Some(parts.database)),
+            checkpoints: Checkpoints::new(used),
+            snapshots: Snapshots::default(),
+            memtables: Memtables::new(parts.memories),
+            stopping: AtomicBool::new(false),
+            is_hurried: AtomicBool::new(false),
+            has_threads: AtomicBool::new(false),
+            sinks: OnceLock::new(),
+            slots: AtomicU32::new(0),
+            counters: Counters::default(),
+            space: SpaceLedger::default(),
+            options: parts.options,
+        }
+    }
+
+    /// One worker's memtables.
+    pub(crate) fn memory(&self, worker: usize) -> MutexGuard<'_, WorkerMemtables> {
+        lock(&self.memtables.workers[worker])
+    }
+
+    /// Delivers a completion. Nothing completes before the sinks are known, nor after a change of the disk failed: who made
+    /// it may not have been told, see `disk/guard.rs`.
+    pub(crate) fn complete(&self, worker: usize, completion: Completion) {
+        if let Err(error) = self.guard.check() {
+            self.write_failed("write to the store", &error);
+        }
+        let sinks = self
+            .sinks
+            .get()
+            .expect("sinks are given before anything is submitted");
+        sinks[worker].complete(completion);
+    }
+
+    /// A slot that no group ever had.
+    pub(crate) fn new_slot(&self) -> Slot {
+        Slot {
+            incarnation: self.incarnation,
+            counter: self.slots.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    pub(crate) fn memtable_grew(&self, size: Size) {
+        self.memtables.active.add(size);
+    }
+
+    pub(crate) fn memtable_froze(&self, size: Size) {
+        self.memtables.active.subtract(size);
+        self.memtables.frozen.add(size);
+    }
+
+    pub(crate) fn memtable_stored(&self, size: Size) {
+        self.memtables.frozen.subtract(size);
+    }
+
+    /// What active memtables hold.
+    pub(crate) fn active_size(&self) -> Size {
+        self.memtables.active.get()
+    }
+
+    /// Bytes in active memtables.
+    pub(crate) fn active_bytes(&self) -> u64 {
+        self.memtables.active.get().bytes
+    }
+
+    /// What all memtables hold.
+    pub(crate) fn memtable_size(&self) -> Size {
+        let mut size = self.memtables.active.get();
+        size += self.memtables.frozen.get();
+        size
+    }
+
+    /// Bytes in all memtables.
+    pub(crate) fn memtable_bytes(&self) -> u64 {
+        self.memtable_size().bytes
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    /// Tells every thread to end. Each condition is signalled under its lock, so no thread can miss it.
+    pub(crate) fn stop(&self) {
+        self.stopping.store(true, Ordering::Release);
+        drop(lock(&self.scrub));
+        self.scrub_wake.notify_all();
+        drop(lock(&self.checkpoints.cuts));
+        self.checkpoints.cut_ready.notify_all();
+        drop(lock(&self.snapshots.stagings));
+        self.snapshots.staged.notify_all();
+        self.log.wake_all();
+        self.wake_upkeep();
+        drop(lock(&self.loads));
+        self.load_work.notify_all();
+    }
+
+    /// The guard's thread: ends the process when a change of the disk failed and nobody else says so, or when a call hangs.
+    pub(crate) fn guard_until_closed(&self) {
+        let step = self.options.hang_time / u32::try_from(HANG_STEPS).expect("a handful");
+        while let Some(found) = self.guard.watch(step) {
+            if let Err(error) = found {
+                self.write_failed("use the store", &error);
+            }
+        }
+    }
+
+    /// A write, fsync or commit failed: what reached the disk is unknown.
+    pub(crate) fn write_failed(&self, action: &str, error: &dyn fmt::Display) -> ! {
+        let message =
+            format!("cannot {action}: {error}; what reached the disk is unknown, so this node stops");
+        (self.options.fatal)(ExitReason::WriteFailed, message)
+    }
+
+    /// Something stored is not what was written.
+    pub(crate) fn corrupt(&self, action: &str, what: &str) -> ! {
+        // Once a change of the disk failed, all reads are refused: that says nothing about what is stored.
+        if let Err(error) = self.guard.check() {
+            self.write_failed(action, &error);
+        }
+        let message = format!(
+            "cannot {action}: the store is damaged ({what}); do not restart this node: move its data directory \
+             away and let the cluster replace it"
+        );
+        (self.options.fatal)(ExitReason::Corrupt, message)
+    }
+
+    /// Either of the two.
+    pub(crate) fn broken(&self, action: &str, broken: StorageFailure) -> ! {
+        match broken {
+            StorageFailure::Corrupt(what) => self.corrupt(action, &what),
+            StorageFailure::Failed(error) => self.write_failed(action, &error),
+        }
+    }
+}
+
+impl fmt::Debug for Engine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Engine")
+            .field("incarnation", &self.incarnation)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,150 @@
+//! Loads: reads that a pool of threads makes for a worker, so that the worker never waits for the disk. A load only fills
+//! the cache, and the worker then repeats its read. No result depends on the pool.
+//!
+//! The number of threads at work follows the time that a load takes. Pages that the system has cached cost only CPU, and
+//! more threads would take it from the workers. A slow disk needs many reads in flight.
+
+use super::Engine;
+use crate::database::file::READS_SCATTERED;
+use crate::database::tables::StorageFailure;
+use crate::limits::LOAD_THREADS;
+use crate::locks::lock;
+use crate::runs::{Access, Cursor, Depth};
+use crate::state::loads::{Load, Loads};
+use multiraft::{Completion, LoadId};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+
+/// The average gives a new measurement a weight of one in this many.
+const AVERAGE_OVER: u32 = 16;
+
+impl Engine {
+    /// Queues a load for `worker`, and returns at once.
+    pub(crate) fn request_load(&self, worker: usize, load: Load) -> LoadId {
+        let mut loads = lock(&self.loads);
+        loads.last.0 += 1;
+        let id = loads.last;
+        loads.waiting.push_back((id, load));
+        loads.workers[worker].last = id;
+        self.wake_loader(loads);
+        id
+    }
+
+    fn wake_loader(&self, mut loads: std::sync::MutexGuard<'_, Loads>) {
+        let wakes = loads.add_thread();
+        drop(loads);
+        if wakes {
+            self.load_work.notify_one();
+        }
+    }
+
+    /// See [`WorkerState::loaded`](crate::WorkerState::loaded).
+    pub(crate) fn loaded(&self, worker: usize) -> LoadId {
+        let mut loads = lock(&self.loads);
+        let ended = loads.ended();
+        (loads.workers[worker].seen, loads.workers[worker].is_woken) = (ended, false);
+        ended
+    }
+
+    /// Runs the oldest load. Returns `false` if there is none.
+    pub(crate) fn load_once(&self) -> bool {
+        let mut loads = lock(&self.loads);
+        let Some((id, load)) = loads.waiting.pop_front() else {
+            return false;
+        };
+        loads.running.insert(id);
+        self.wake_loader(loads);
+        let began = Instant::now();
+        READS_SCATTERED.set(matches!(load, Load::Key { .. }));
+        // The worker repeats the read, and reports any damage then.
+        let _ = self.load(load);
+        READS_SCATTERED.set(false);
+        self.counters.loads.fetch_add(1, Ordering::Relaxed);
+        let mut loads = lock(&self.loads);
+        loads.running.remove(&id);
+        loads.average = (loads.average * (AVERAGE_OVER - 1) + began.elapsed()) / AVERAGE_OVER;
+        let ended = loads.ended();
+        let mut woken = Vec::new();
+        for (worker, client) in loads.workers.iter_mut().enumerate() {
+            if client.seen < client.last.min(ended) && !std::mem::replace(&mut client.is_woken, true) {
+                woken.push(worker);
+            }
+        }
+        drop(loads);
+        for worker in woken {
+            self.complete(worker, Completion::Checkpointed { rows: Vec::new() });
+        }
+        true
+    }
+
+    fn load(&self, load: Load) -> Result<(), StorageFailure> {
+        let version = Arc::clone(&self.runs.view()?.version);
+        match load {
+            Load::Key { key, depth } => drop(self.runs.get(&version, &key, depth, Access::Blocking)?),
+            Load::Scan {
+                range,
+                direction,
+                depth,
+                bytes,
+            } => {
+                let (mut cursor, mut large) = (Cursor::new(&version, range, direction, Access::Blocking), 0);
+                while cursor.advance(&self.runs)? && !self.is_stopping() {
+                    if depth == Depth::Whole && matches!(cursor.value(), crate::runs::Value::Large(_)) {
+                        large += cursor
+                            .read(&self.runs, depth)?
+                            .map_or(0, |value| value.length as u64);
+                    }
+                    if cursor.passed_bytes + large >= bytes {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the first thread of the pool. It starts the others when the first load arrives.
+    pub(crate) fn load_until_stopped(&self) {
+        if !self.wait_for_load() {
+            return;
+        }
+        std::thread::scope(|scope| {
+            for _ in 1..LOAD_THREADS {
+                let thread = std::thread::Builder::new().name("read".to_owned());
+                let started = thread.spawn_scoped(scope, || {
+                    while self.wait_for_load() {
+                        self.work_off_loads();
+                    }
+                });
+                drop(started); // fewer threads only make a slow disk slower
+            }
+            self.work_off_loads();
+            while self.wait_for_load() {
+                self.work_off_loads();
+            }
+        });
+    }
+
+    /// Sleeps until this thread is wanted. Returns `false` if the store stops.
+    fn wait_for_load(&self) -> bool {
+        let is_idle = |loads: &mut Loads| loads.wakeups == 0 && !self.is_stopping();
+        let mut loads = self
+            .load_work
+            .wait_while(lock(&self.loads), is_idle)
+            .unwrap_or_else(PoisonError::into_inner);
+        loads.wakeups = loads.wakeups.saturating_sub(1);
+        !self.is_stopping()
+    }
+
+    fn work_off_loads(&self) {
+        while !self.is_stopping() {
+            self.load_once();
+            let mut loads = lock(&self.loads);
+            if loads.waiting.is_empty() || loads.awake > loads.threads_wanted() {
+                loads.awake -= 1;
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! The scrubber thread. It verifies one slice at a time with the readers in `scrub.rs`, and reports the
+//! results.
+
+use super::Engine;
+use crate::database::pages::{Commit, Tree};
+use crate::format::header::Position;
+use crate::limits::{
+    BLOCK_BYTES, PAGE_BYTES, SCRUB_BYTES_MAX, SCRUB_BYTES_MIN, SCRUB_DELAY, SCRUB_NICE, SCRUB_READ_ATTEMPTS,
+    SCRUB_READ_PAUSE, SCRUB_SLICES,
+};
+use crate::locks::lock;
+use crate::log::record::{HEADER_BYTES, RecordHeader};
+use crate::options::Scrubbed;
+use crate::scrub::Fault::Damage;
+use crate::scrub::{Budget, CheckRow, Fault, Reader, Scrub, Slice, Stage, Tables, unsealed};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant, SystemTime};
+
+impl Engine {
+    /// Scrubs a slice of about `bytes_max` bytes; begins a pass when none is under way.
+    pub(crate) fn scrub_once(&self, bytes_max: u64) -> Slice {
+        let mut scrub = lock(&self.scrub);
+        let began = *scrub.began.get_or_insert_with(Instant::now);
+        let mut budget = Budget::new(bytes_max);
+        let is_last = self.scrub_stage(&mut scrub.stage, &mut budget);
+        self.counters
+            .scrub_bytes
+            .fetch_add(budget.read, Ordering::Relaxed);
+        scrub.bytes += budget.read;
+        #[cfg(test)]
+        scrub.seen.append(&mut budget.seen);
+        scrub.failed_reads = if is_last.is_ok() {
+            0
+        } else {
+            scrub.failed_reads + 1
+        };
+        let is_last = is_last.unwrap_or_else(|fault| match fault {
+            Fault::Unreadable(_) if scrub.failed_reads < SCRUB_READ_ATTEMPTS => false,
+            Fault::Unreadable(error) => self.write_failed("read the store to scrub it", &error),
+            Damage(what) => {
+                self.counters.scrub_errors.fetch_add(1, Ordering::Relaxed);
+                self.corrupt("scrub", &what)
+            }
+        });
+        if is_last {
+            self.end_pass(&mut scrub, began);
+        }
+        Slice {
+            bytes: budget.read,
+            is_last,
+        }
+    }
+
+    fn end_pass(&self, scrub: &mut Scrub, began: Instant) {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        self.counters
+            .scrub_ended
+            .store(now.map_or(0, |now| now.as_secs()), Ordering::Relaxed);
+        self.counters.scrub_passes.fetch_add(1, Ordering::Relaxed);
+        self.tell_scrub(Scrubbed::Pass {
+            bytes: scrub.bytes,
+            took: began.elapsed(),
+        });
+        (scrub.stage, scrub.bytes, scrub.began) = (Stage::Headers, 0, None);
+    }
+
+    fn tell_scrub(&self, scrubbed: Scrubbed) {
+        if let Some(tap) = &self.options.on_scrub {
+            tap(scrubbed);
+        }
+    }
+
+    /// True: the pass is done.
+    fn scrub_stage(&self, stage: &mut Stage, budget: &mut Budget) -> Result<bool, Fault> {
+        match stage {
+            Stage::Headers => {
+                self.scrub_headers(budget)?;
+                *stage = Stage::Tables(Tables::default());
+            }
+            Stage::Tables(tables) => {
+                if self.scrub_tables(tables, budget, |commit| commit.tables, Some(unsealed))? {
+                    *stage = Stage::System(Tables::default());
+                }
+            }
+            Stage::System(tables) => {
+                if self.scrub_tables(tables, budget, |commit| commit.system, None)? {
+                    let until = lock(&self.log.index).durable.sequence;
+                    *stage = Stage::Log(lock(&self.log.ring).tail(), until);
+                }
+            }
+            Stage::Log(at, until) => return self.scrub_log(at, *until, budget),
+        }
+        Ok(false)
+    }
+
+    fn scrub_headers(&self, budget: &mut Budget) -> Result<(), Fault> {
+        let decayed = self.log.file.decayed_slots()?;
+        budget.read += 2 * BLOCK_BYTES;
+        match decayed[..] {
+            [] => return Ok(()),
+            [slot] => {
+                if let Err(error) = self.log.file.repair_slot(slot) {
+                    self.write_failed("write a header again", &error);
+                }
+            }
+            _ => return Err(Damage("both headers of the log are unreadable".into())),
+        }
+        self.counters.scrub_errors.fetch_add(1, Ordering::Relaxed);
+        self.tell_scrub(Scrubbed::Repaired);
+        Ok(())
+    }
+
+    /// Goes on in the tables of one of redb's two tables of tables. True: all of them are done.
+    fn scrub_tables(
+        &self,
+        tables: &mut Tables,
+        budget: &mut Budget,
+        which: fn(&Commit) -> Tree,
+        row: Option<CheckRow>,
+    ) -> Result<bool, Fault> {
+        let head = self.state.head();
+        let Some(bytes) = &head.bytes else {
+            return Ok(false); // it is being written
+        };
+        let mut read = || -> Result<bool, Fault> {
+            let mut stored = [0; crate::database::pages::HEADER_BYTES];
+            self.state.read_stored(0, &mut stored)?;
+            if stored != *bytes {
+                return Err(Damage("redb's header is not what was written".into()));
+            }
+            let commit = Commit::decode(bytes)?;
+            let reader = Reader {
+                file: &self.state,
+                commit: &commit,
+                changes: head.changes,
+            };
+            reader.go_on(which(&commit), tables, budget, row)
+        };
+        match read() {
+            // Pages of the commit that was read may have been overwritten.
+            Err(_) if self.state.head().changes != head.changes => {
+                budget.see("again", || 0..0);
+                Ok(false)
+            }
+            found => found,
+        }
+    }
+
+    /// True: the log is done.
+    fn scrub_log(&self, at: &mut Position, until: u64, budget: &mut Budget) -> Result<bool, Fault> {
+        while !budget.is_spent() {
+            let tail = lock(&self.log.ring).tail();
+            if tail.sequence > at.sequence {
+                *at = tail;
+            }
+            if at.sequence >= until {
+                return Ok(true);
+            }
+            match self.scrub_record(*at, budget) {
+                Ok(next) => *at = next,
+                // Room was given back, and may have been used again.
+                Err(_) if lock(&self.log.ring).tail().sequence > at.sequence => budget.see("again", || 0..0),
+                Err(damage) => return Err(damage),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Verifies a record that is durable; returns where the next one is.
+    fn scrub_record(&self, at: Position, budget: &mut Budget) -> Result<Position, Fault> {
+        let ready = lock(&self.log.ring).ring.ready();
+        for offset in [at.offset, 0] {
+            if offset + BLOCK_BYTES > ready {
+                continue;
+            }
+            let mut block = vec![0; BLOCK_BYTES as usize];
+            self.log.file.read_stored_ring(offset, &mut block)?;
+            budget.read += BLOCK_BYTES;
+            let Some(header) = RecordHeader::decode(&block, self.log.salt).filter(|found| {
+                found.sequence == at.sequence
+                    && found.incarnation <= self.incarnation
+                    && offset + found.record_bytes() <= ready
+            }) else {
+                continue;
+            };
+            self.scrub_payload(offset, &header, block, budget)?;
+            return Ok(Position {
+                offset: offset + header.record_bytes(),
+                sequence: at.sequence + 1,
+            });
+        }
+        Err(Damage(format!("log record {} is not there", at.sequence)))
+    }
+
+    fn scrub_payload(
+        &self,
+        offset: u64,
+        header: &RecordHeader,
+        mut record: Vec<u8>,
+        budget: &mut Budget,
+    ) -> Result<(), Fault> {
+        let first = record.len();
+        record.resize(HEADER_BYTES + header.payload_bytes as usize, 0);
+        if let Some(rest) = record.get_mut(first..).filter(|rest| !rest.is_empty()) {
+            self.log.file.read_stored_ring(offset + first as u64, rest)?;
+            budget.read += rest.len() as u64;
+        }
+        budget.see("log record", || {
+            let start = crate::limits::LOG_RING_AT + offset; // as the tests' disk has it
+            start..start + record.len() as u64
+        });
+        match header.matches(&record[HEADER_BYTES..], self.log.salt) {
+            true => Ok(()),
+            false => Err(Damage(format!(
+                "log record {} does not match its checksum",
+                header.sequence
+            ))),
+        }
+    }
+
+    /// The scrubber's thread.
+    pub(crate) fn scrub_until_stopped(&self) {
+        let (rate, interval) = (self.options.scrub_rate, self.options.scrub_interval);
+        if rate == 0 {
+            return;
+        }
+        crate::disk::system::lower_priority(SCRUB_NICE);
+        let slice_bytes = (rate / SCRUB_SLICES).clamp(SCRUB_BYTES_MIN, SCRUB_BYTES_MAX);
+        self.rest_from_scrubbing(SCRUB_DELAY.min(interval));
+        while !self.is_stopping() {
+            let began = Instant::now();
+            self.scrub_pass(slice_bytes, rate);
+            self.rest_from_scrubbing(interval.saturating_sub(began.elapsed()));
+        }
+    }
+
+    fn scrub_pass(&self, slice_bytes: u64, rate: u64) {
+        while !self.is_stopping() {
+            let began = Instant::now();
+            let slice = self.scrub_once(slice_bytes);
+            if slice.is_last {
+                return;
+            }
+            let due = Duration::from_secs_f64(slice.bytes.max(PAGE_BYTES) as f64 / rate as f64);
+            let pause = SCRUB_READ_PAUSE * lock(&self.scrub).failed_reads;
+            self.rest_from_scrubbing(due.saturating_sub(began.elapsed()).max(pause));
+        }
+    }
+
+    /// Ends early when the store stops.
+    fn rest_from_scrubbing(&self, time: Duration) {
+        let waited = self
+            .scrub_wake
+            .wait_timeout_while(lock(&self.scrub), time, |_| !self.is_stopping());
+        drop(waited.unwrap_or_else(PoisonError::into_inner));
+    }
+}

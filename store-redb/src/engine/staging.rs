@@ -1,0 +1,85 @@
+//! Writes the rows of incoming snapshots to the state file. The merge thread runs these steps.
+
+use super::Engine;
+use super::transaction::WriteError;
+use crate::database::tables::StorageFailure;
+use crate::format::slot::Slot;
+use crate::format::span::{Piece, Span};
+use crate::locks::lock;
+use crate::runs::{KeyRange, NewExtent};
+use crate::state::stagings::StagedRows;
+use multiraft::{GroupId, StagingId};
+use std::sync::Arc;
+
+/// A snapshot of this size may replace any state that has stored rows, because even an empty range has a few rows.
+const REPLACED_BYTES_MIN: u64 = 1024;
+
+impl Engine {
+    /// The slot of a complete snapshot.
+    pub(crate) fn take_staged(&self, staging: StagingId) -> Slot {
+        lock(&self.snapshots.stagings).take(staging)
+    }
+
+    /// Writes and publishes the pieces that wait. Returns `false` if there are none.
+    pub(crate) fn stage_once(&self) -> bool {
+        let pieces = lock(&self.snapshots.stagings).take_waiting();
+        if pieces.is_empty() {
+            return false;
+        }
+        self.snapshots.staged.notify_all(); // there is room for more
+        let stored = self.write_within_space(&pieces).and_then(|extents| {
+            Ok(self
+                .writer()
+                .publish(|next| next.version.add(&self.runs, &extents), |_| {})?)
+        });
+        let has_overflowed = matches!(stored, Err(WriteError::NoSpace));
+        if self.outcome("write a snapshot", stored).is_some() || has_overflowed {
+            lock(&self.snapshots.stagings).ended(&pieces, has_overflowed);
+            self.snapshots.staged.notify_all();
+        }
+        true
+    }
+
+    /// Writes pieces of snapshots, unless they take disk space that they must leave free.
+    fn write_within_space(&self, pieces: &[StagedRows]) -> Result<Vec<NewExtent>, WriteError> {
+        let sizes = lock(&self.snapshots.stagings).add_written(pieces, &[]);
+        let may_use_reserve = self.are_replacements(&sizes)?;
+        let keep_free = match may_use_reserve {
+            true => self.needed_for_merge(),
+            false => self.needed_beside_snapshot(),
+        };
+        let extents = self.write_staged(pieces, keep_free)?;
+        let sizes = lock(&self.snapshots.stagings).add_written(pieces, &extents);
+        let has_used_reserve = may_use_reserve && self.read_free_space() < self.needed_beside_snapshot();
+        match has_used_reserve && !self.are_replacements(&sizes)? {
+            true => Err(WriteError::NoSpace),
+            false => Ok(extents),
+        }
+    }
+
+    /// Returns `true` if each snapshot, given by its group and its size, is no larger than the stored state of that group.
+    fn are_replacements(&self, snapshots: &[(Option<GroupId>, u64)]) -> Result<bool, StorageFailure> {
+        let version = Arc::clone(&self.runs.view()?.version);
+        for (group, size) in snapshots {
+            let places =
+                group.and_then(|group| Some(Arc::clone(&lock(&self.log.index).groups.get(&group)?.places)));
+            let mut stored = 0;
+            for piece in places.iter().flat_map(|places| places.pieces()) {
+                stored += version.bytes_in(&self.runs, &KeyRange::of(piece))?;
+            }
+            if stored == 0 || *size > stored.max(REPLACED_BYTES_MIN) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// What was staged goes; a transaction that is being written may still bring rows of it, deletion comes later.
+    pub(crate) fn abandon(&self, staging: StagingId) {
+        let slot = lock(&self.snapshots.stagings).abandon(staging);
+        let span = Span::whole();
+        lock(&self.log.index).lifecycle.dead.push(Piece { span, slot });
+        self.snapshots.staged.notify_all();
+        self.wake_upkeep();
+    }
+}

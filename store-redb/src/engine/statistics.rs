@@ -1,0 +1,86 @@
+//! Figures about the sorted runs, for metrics.
+
+use super::Engine;
+use crate::runs::Eagerness;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The state of the sorted runs, and counters since the store was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunStats {
+    /// The size of all stored extents and large values that are in use.
+    pub stored_bytes: u64,
+    /// An estimate of the stored bytes that merges would drop.
+    pub garbage_bytes: u64,
+    /// The number of partitions.
+    pub partitions: u64,
+    /// The largest number of runs in one partition. A lookup asks a filter in each of them.
+    pub runs_max: u64,
+    /// The size of the runs that are due to be merged.
+    pub merge_backlog_bytes: u64,
+    /// The memory that filters and indexes take.
+    pub summary_bytes: u64,
+    /// The memory that cached blocks and large values take.
+    pub cache_bytes: u64,
+    /// The bytes that checkpoints wrote.
+    pub flushed_bytes: u64,
+    /// The bytes that merges wrote, including the conversion of an older format.
+    pub merged_bytes: u64,
+    /// The bytes that were written for received snapshots.
+    pub staged_bytes: u64,
+    /// The number of completed merges.
+    pub merges: u64,
+    /// The number of completed sweeps.
+    pub sweeps: u64,
+    /// The bytes that sweeps returned to the file system.
+    pub swept_bytes: u64,
+    /// The reads of a block or a large value that the cache served. A read that is repeated after a load counts, too.
+    pub cache_hits: u64,
+    /// The reads that went to the state file.
+    pub cache_misses: u64,
+    /// The reads that the pool of threads made for workers.
+    pub loads: u64,
+    /// The time for which the log was held back, because flushes or merges were behind.
+    pub throttled: Duration,
+    /// Whether rows of an older format are left.
+    pub is_converting: bool,
+    /// False once the file system has refused to punch a hole. The state file then never shrinks.
+    pub can_return_space: bool,
+}
+
+impl Engine {
+    pub(crate) fn run_stats(&self) -> RunStats {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let (counters, shape) = (&self.counters, self.runs.shape());
+        let version = self.runs.view().ok().map(|view| view.version.clone());
+        let due = version
+            .iter()
+            .flat_map(|version| version.due_merges(self.geometry(), Eagerness::Busy));
+        RunStats {
+            stored_bytes: read(&self.runs.ledger.object_bytes),
+            garbage_bytes: version
+                .iter()
+                .flat_map(|version| version.garbage())
+                .sum::<u64>()
+                .min(shape.bytes),
+            partitions: shape.partitions,
+            runs_max: shape.runs_max as u64,
+            merge_backlog_bytes: due.flatten().map(|(choice, _)| choice.bytes()).sum(),
+            summary_bytes: read(&self.runs.ledger.summary_bytes),
+            cache_bytes: self.runs.cached_bytes(),
+            flushed_bytes: read(&counters.flushed_bytes),
+            merged_bytes: read(&counters.merged_bytes),
+            staged_bytes: read(&counters.staged_bytes),
+            merges: read(&counters.merges),
+            sweeps: read(&counters.sweeps),
+            swept_bytes: read(&counters.swept_bytes),
+            cache_hits: read(&self.runs.hits),
+            cache_misses: read(&self.runs.misses),
+            loads: read(&counters.loads),
+            throttled: Duration::from_micros(read(&counters.throttled_micros)),
+            is_converting: shape.has_legacy,
+            can_return_space: self.space.can_punch.load(Ordering::Relaxed),
+        }
+    }
+}

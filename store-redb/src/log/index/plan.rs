@@ -1,0 +1,137 @@
+//! Plans what a checkpoint writes besides the data: group rows, tombstones and cold entries. Once the
+//! checkpoint is durable, the plan is applied to the index.
+
+use super::{EntryLocation, LogIndex};
+use crate::format::header::Position;
+use crate::format::span::Piece;
+use multiraft::{GroupId, Index, ReplicaId};
+use std::ops::Range;
+
+/// Everything a checkpoint writes besides the data, as of one look at the index.
+#[derive(Debug)]
+pub(crate) struct CheckpointPlan {
+    pub(crate) rows: Vec<(GroupId, ReplicaId, Vec<u8>)>,
+    pub(crate) tombstones: Vec<(GroupId, ReplicaId)>,
+    /// Groups that have no row any more.
+    pub(crate) gone: Vec<GroupId>,
+    /// What no row maps once this plan is durable.
+    died: Vec<Piece>,
+    /// Entries to copy to the cold table.
+    pub(crate) spill: Vec<(GroupId, Index, EntryLocation)>,
+    /// Rows of the cold table to remove.
+    pub(crate) remove: Vec<(GroupId, Range<u64>)>,
+    /// What the cold table holds afterwards.
+    cold: Vec<(GroupId, Option<(Index, Index)>)>,
+    /// Where the tail goes.
+    pub(crate) bound: Position,
+    /// The rows reflect every record before this one.
+    pub(crate) reflected: u64,
+}
+
+impl LogIndex {
+    /// Returns an upper bound of the disk space for the entries that the next checkpoint would copy to the cold table. redb
+    /// may leave half of a page empty.
+    pub(crate) fn spill_bound(&self) -> u64 {
+        const ROW_BYTES: u64 = 32;
+        let entries = self.groups.values().flat_map(|log| {
+            let indexes = log
+                .before(self.captured)
+                .into_iter()
+                .flat_map(|range| range.start().0..=range.end().0);
+            indexes
+                .filter_map(|at| log.placed(Index(at)))
+                .filter(|placed| !placed.is_cold())
+        });
+        entries
+            .map(|placed| 2 * (placed.length() as u64 + ROW_BYTES))
+            .sum()
+    }
+
+    /// Decides what must be written so that everything before `bound` (or before the place that the last checkpoint
+    /// saw) is no longer needed.
+    pub(crate) fn plan(&mut self, bound: Option<Position>) -> CheckpointPlan {
+        let bound = bound.unwrap_or(self.captured);
+        let ahead = self.children_ahead();
+        let died = self.take_dying();
+        let lifecycle = &mut self.lifecycle;
+        let buried = std::mem::take(&mut lifecycle.unwritten);
+        let mut plan = CheckpointPlan {
+            rows: Vec::new(),
+            tombstones: buried
+                .iter()
+                .map(|group| (*group, lifecycle.tombstones[group]))
+                .collect(),
+            gone: Vec::new(),
+            died,
+            spill: Vec::new(),
+            remove: std::mem::take(&mut lifecycle.gone_cold),
+            cold: Vec::new(),
+            bound,
+            reflected: self.durable.sequence,
+        };
+        for (group, log) in &mut self.groups {
+            let keep = log.before(bound).map(|range| (*range.start(), *range.end()));
+            if let Some((first, last)) = keep {
+                let moves = (first.0..=last.0)
+                    .map(|at| (*group, Index(at), log.placed(Index(at)).expect("live")))
+                    .filter(|(_, _, placed)| !placed.is_cold());
+                plan.spill.extend(moves);
+            }
+            if keep != log.cold {
+                plan.remove
+                    .extend(stale(log.cold, keep).map(|range| (*group, range)));
+                plan.cold.push((*group, keep));
+            }
+            if !ahead.contains(group) && std::mem::take(&mut log.is_dirty) {
+                plan.rows.push((*group, log.replica, log.encode_row()));
+            }
+        }
+        plan.gone.extend(
+            buried
+                .into_iter()
+                .filter(|group| !self.groups.contains_key(group)),
+        );
+        // The records of their births stay until a checkpoint has their rows.
+        if ahead.is_empty() {
+            self.captured = self.durable;
+        }
+        plan
+    }
+
+    /// The plan is durable.
+    pub(crate) fn stored(&mut self, plan: &CheckpointPlan) {
+        self.releases += 1;
+        for (group, cold) in &plan.cold {
+            match (self.groups.get_mut(group), cold) {
+                (Some(log), cold) => log.cold = *cold,
+                // Removed while the plan was being written.
+                (None, Some((first, last))) => self.lifecycle.gone_cold.push((*group, first.0..last.0 + 1)),
+                (None, None) => {}
+            }
+        }
+        for (group, index, placed) in &plan.spill {
+            if let Some(log) = self.groups.get_mut(group) {
+                log.spilled(*index, *placed);
+            }
+        }
+        for (group, replica, _) in &plan.rows {
+            if let Some(log) = self.groups.get_mut(group).filter(|log| log.replica == *replica) {
+                log.has_row = true;
+                log.parent = None;
+            }
+        }
+        for log in self.groups.values_mut() {
+            log.checkpointed = log.applied.index;
+        }
+        self.lifecycle.dead.extend_from_slice(&plan.died);
+    }
+}
+
+/// Indexes in the cold table's old range that are not in its new one.
+fn stale(old: Option<(Index, Index)>, new: Option<(Index, Index)>) -> impl Iterator<Item = Range<u64>> {
+    let old = old.map_or(0..0, |(first, last)| first.0..last.0 + 1);
+    let new = new.map_or(old.end..old.end, |(first, last)| first.0..last.0 + 1);
+    let before = old.start..old.end.min(new.start);
+    let after = old.start.max(new.end)..old.end;
+    [before, after].into_iter().filter(|range| !range.is_empty())
+}

@@ -1,0 +1,603 @@
+//! Opening a store: what a crash left, what the groups were. Halts on what can not be a torn tail.
+
+use super::pair::{Pair, identity_row, write_tables};
+use crate::database::order::each_row;
+use crate::database::reading::ReadHolds;
+use crate::database::tables::{COLD, GROUPS, StorageFailure, TOMBSTONES, open_error, split_cold_key, unseal};
+use crate::disk::{Disk, Disks};
+use crate::engine::{Engine, Parts};
+use crate::error::{OpenError, io_error};
+use crate::format::codec::{Malformed, Reader, read_entry};
+use crate::format::header::{Header, IdentityRow, Position, has_runs};
+use crate::format::span::Piece;
+use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES};
+use crate::log::file::LogFile;
+use crate::log::index::lifecycle::{Lifecycle, is_known, is_progress};
+use crate::log::index::{EntryLocation, GroupLog, LogIndex, Row};
+use crate::log::record::{
+    BirthEvent, Event, HEADER_BYTES, InstallEvent, Op, OpId, ParsedWrite, RecordHeader, parse,
+};
+use crate::log::ring::Ring;
+use crate::options::{Identity, Options};
+use crate::runs::Runs;
+use crate::state::assignment::worker_of;
+use crate::state::memtable::WorkerMemtables;
+use crate::state::merge_work::MergeWork;
+use multiraft::{
+    Entry, GroupId, Index, Install, Payload, ReplicaId, Restored, RestoredGroup, Split, Tombstone,
+};
+use redb::ReadTransaction;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// What a start found, before it counts as one.
+pub(crate) struct Recovery {
+    memories: Vec<WorkerMemtables>,
+    runs: Runs,
+    read_holds: ReadHolds,
+    merge_work: MergeWork,
+    pair: Pair,
+    index: LogIndex,
+    ring: Ring,
+    groups: Vec<RestoredGroup>,
+}
+
+impl Recovery {
+    /// Opens both files and reads the log.
+    pub(crate) fn find(disks: &Disks, identity: Identity, options: &Options) -> Result<Recovery, OpenError> {
+        let mut pair = Pair::open(disks, identity, options)?;
+        let header = pair.log.header();
+        let read_holds = ReadHolds::default();
+        let transaction = read_holds.begin_read(&pair.database).map_err(open_error)?;
+        let mut scan = Scan::new(&pair.log, &header, &pair.remembered)?;
+        scan.load(&transaction)?;
+        scan.run()?;
+        let has_runs = has_runs(&identity_row(&pair.database).map_err(open_error)?);
+        let runs = Runs::load(&pair.state, transaction, has_runs, options.cache_bytes).map_err(open_error)?;
+        let memories = open_memories(&runs, &scan.groups, options.workers)?;
+        let rows = std::mem::take(&mut scan.rows);
+        let (mut index, ring, groups) = scan.finish()?;
+        let merge_work = MergeWork::at_start(&mut index, &rows, header.incarnation + 1);
+        if pair.remembered.is_format_1() {
+            // From here on that version refuses the file: it would take it for one without a log.
+            pair.remembered.commits = 1;
+            write_tables(&pair.database, &pair.remembered)?;
+        }
+        Ok(Recovery {
+            memories,
+            runs,
+            read_holds,
+            merge_work,
+            pair,
+            index,
+            ring,
+            groups,
+        })
+    }
+
+    /// The last stop was a clean one.
+    pub(crate) fn was_closed(&self) -> bool {
+        self.pair.log.header().is_closed
+    }
+
+    /// Whether the options ask for a ring of another size, and what the log holds leaves room in that.
+    pub(crate) fn wants_ring_of(&self, options: &Options) -> bool {
+        options.ring_bytes != self.ring.capacity() && self.ring.used() <= options.ring_bytes / 2
+    }
+
+    /// The sizes that `move_log` gives a log: those asked for, or enough for what it holds.
+    pub(crate) fn next_sizes(&self, options: &Options) -> Options {
+        let least = self.ring.capacity().min(2 * self.ring.used());
+        match least <= options.ring_bytes {
+            true => options.clone(),
+            false => options.clone().with_ring(least),
+        }
+    }
+
+    /// Makes a new log of the records from the tail on, and closes both files.
+    pub(crate) fn move_log(self, to: Arc<dyn Disk>, options: &Options) -> Result<(), OpenError> {
+        let new = Header::first(&self.pair.remembered, &self.next_sizes(options));
+        let header = Header {
+            segment_bytes: new.segment_bytes,
+            segments: new.segments,
+            first: new.first,
+            ..self.pair.log.header()
+        };
+        let guard = Arc::clone(&self.pair.guard);
+        LogFile::create(guard.over(to), header, Some((&self.pair.log, self.ring.live())))?;
+        drop(self);
+        let closed = guard.check();
+        closed.map_err(|source| io_error("close the state file", source))
+    }
+
+    /// Counts this start, durably, before anything can be said; and makes the ring usable.
+    pub(crate) fn begin(mut self, mut options: Options) -> Result<(Engine, Vec<RestoredGroup>), OpenError> {
+        let log = &self.pair.log;
+        log.allocate();
+        if self.ring.ready() == 0 {
+            let filled = log.fill_segment(&|| false);
+            filled.map_err(|source| io_error("fill the log's first segment", source))?;
+            self.ring.grow(log.header().ready_bytes());
+        }
+        // It fails, too, if a write did whose error redb dropped.
+        log.update(|header| (header.incarnation, header.is_closed) = (header.incarnation + 1, false))
+            .map_err(|source| io_error("count this start", source))?;
+        let header = log.header();
+        self.pair.remember_start(header.incarnation)?;
+        // Restarts alone never move the tail, and a smaller ring waits for that.
+        let is_long = self.ring.used() >= options.ring_bytes.min(self.ring.capacity()) / CUT_SHARE;
+        (options.ring_bytes, options.segment_bytes) = (self.ring.capacity(), header.segment_bytes);
+        let engine = Engine::new(Parts {
+            guard: self.pair.guard,
+            log: self.pair.log,
+            state: self.pair.state,
+            database: self.pair.database,
+            remembered: self.pair.remembered,
+            options,
+            index: self.index,
+            ring: self.ring,
+            memories: self.memories,
+            runs: self.runs,
+            read_holds: self.read_holds,
+            merge_work: self.merge_work,
+        });
+        if is_long {
+            engine.shorten_log();
+        }
+        Ok((engine, self.groups))
+    }
+}
+
+fn older_state(record: u64) -> OpenError {
+    OpenError::Corrupt(format!(
+        "the state file is older than the log: log record {record} was written beside a later one"
+    ))
+}
+
+fn older_log(missing: u64, reflected: u64) -> OpenError {
+    OpenError::Corrupt(format!(
+        "log record {missing} is unreadable, or the log is older than the state file: a checkpoint reflects the records before {reflected}"
+    ))
+}
+
+fn open_memories(
+    runs: &Runs,
+    groups: &BTreeMap<GroupId, FoundGroup>,
+    workers: usize,
+) -> Result<Vec<WorkerMemtables>, OpenError> {
+    let view = runs.view().map_err(open_error)?;
+    let mut memories: Vec<WorkerMemtables> = (0..workers).map(|_| WorkerMemtables::default()).collect();
+    memories
+        .iter_mut()
+        .for_each(|memory| memory.version = Some(Arc::clone(&view.version)));
+    for (group, found) in groups {
+        let places = Arc::clone(&found.log.places);
+        memories[worker_of(elder(groups, *group), workers)]
+            .places
+            .insert(*group, places);
+    }
+    Ok(memories)
+}
+
+/// The group that must be replayed before this one; itself, if none.
+fn elder(groups: &BTreeMap<GroupId, FoundGroup>, group: GroupId) -> GroupId {
+    let mut elder = group;
+    while let Some(split) = groups.get(&elder).and_then(|found| found.log.parent) {
+        elder = split.parent;
+    }
+    elder
+}
+
+/// A group while it is put together.
+struct FoundGroup {
+    log: GroupLog,
+    /// The live entries, from `log.truncated` on.
+    entries: VecDeque<Entry>,
+}
+
+/// The walk over the ring.
+struct Scan<'a> {
+    file: &'a LogFile,
+    header: &'a Header,
+    ring: Ring,
+    tail: Position,
+    /// See `IdentityRow::reflected`.
+    reflected: u64,
+    /// See `IdentityRow::commits`.
+    commits: u64,
+    /// See `IdentityRow::stopped_at`.
+    stopped_at: u64,
+    /// Where the next record is expected.
+    at: Position,
+    incarnation: u64,
+    groups: BTreeMap<GroupId, FoundGroup>,
+    lifecycle: Lifecycle,
+    /// What the rows in redb map.
+    rows: Vec<Piece>,
+}
+
+/// A record as found in the ring.
+struct FoundRecord {
+    offset: u64,
+    header: RecordHeader,
+    payload: Vec<u8>,
+}
+
+impl<'a> Scan<'a> {
+    fn new(file: &'a LogFile, header: &'a Header, remembered: &IdentityRow) -> Result<Scan<'a>, OpenError> {
+        let tail = match remembered.tail.sequence.cmp(&header.first.sequence) {
+            Ordering::Less => return Err(older_state(header.first.sequence)),
+            // In a log that was moved, the same record is at a new place.
+            Ordering::Equal => header.first,
+            Ordering::Greater => remembered.tail,
+        };
+        if tail.offset > header.ready_bytes() {
+            return Err(older_log(tail.sequence, remembered.reflected));
+        }
+        Ok(Scan {
+            file,
+            header,
+            ring: Ring::new(header.ring_bytes(), header.ready_bytes(), tail.offset),
+            tail,
+            reflected: remembered.reflected,
+            commits: remembered.commits,
+            stopped_at: remembered.stopped_at,
+            at: tail,
+            incarnation: 0,
+            groups: BTreeMap::new(),
+            lifecycle: Lifecycle::default(),
+            rows: Vec::new(),
+        })
+    }
+
+    /// Starts from the rows, the cold entries and the tombstones.
+    fn load(&mut self, transaction: &ReadTransaction) -> Result<(), OpenError> {
+        self.load_rows(transaction)
+            .and_then(|()| self.load_cold(transaction))
+            .and_then(|()| self.load_tombstones(transaction))
+            .map_err(open_error)
+    }
+
+    fn load_tombstones(&mut self, transaction: &ReadTransaction) -> Result<(), StorageFailure> {
+        each_row(&transaction.open_table(TOMBSTONES)?, |key, row| {
+            let lowest = ReplicaId(Reader::new(unseal(key, row)?).varint()?);
+            let group = GroupId(u64::from_be_bytes(*key));
+            self.bury(Tombstone { group, lowest });
+            Ok(())
+        })?;
+        self.lifecycle.unwritten.clear();
+        Ok(())
+    }
+
+    fn load_rows(&mut self, transaction: &ReadTransaction) -> Result<(), StorageFailure> {
+        each_row(&transaction.open_table(GROUPS)?, |key, row| {
+            let log = Row::decode(unseal(key, row)?)?.into_log();
+            self.rows.extend_from_slice(log.places.pieces());
+            let found = FoundGroup {
+                log,
+                entries: VecDeque::new(),
+            };
+            self.groups.insert(GroupId(u64::from_be_bytes(*key)), found);
+            Ok(())
+        })
+    }
+
+    fn load_cold(&mut self, transaction: &ReadTransaction) -> Result<(), StorageFailure> {
+        each_row(&transaction.open_table(COLD)?, |key, row| {
+            let (group, index) = split_cold_key(key);
+            let entry = read_entry(group, index, unseal(key, row)?)?;
+            let found = self
+                .groups
+                .get_mut(&group)
+                .ok_or(Malformed("a cold entry of no group"))?;
+            found.push(entry, EntryLocation::COLD)?;
+            let first = found.log.cold.map_or(index, |(first, _)| first);
+            found.log.cold = Some((first, index));
+            Ok(())
+        })?;
+        self.groups
+            .values_mut()
+            .for_each(|found| found.log.is_dirty = false);
+        Ok(())
+    }
+
+    /// Replays every record from the tail on.
+    fn run(&mut self) -> Result<(), OpenError> {
+        while let Some(record) = self.next_record()? {
+            if record.header.commits > self.commits {
+                return Err(older_state(record.header.sequence));
+            }
+            self.ring.replay(record.offset, record.header.record_bytes());
+            self.incarnation = record.header.incarnation;
+            let at = Position {
+                offset: record.offset,
+                sequence: record.header.sequence,
+            };
+            self.replay(&record.payload, at).map_err(|malformed| {
+                OpenError::Corrupt(format!("log record {}: {}", at.sequence, malformed.0))
+            })?;
+            self.at = Position {
+                offset: self.ring.head(),
+                sequence: at.sequence + 1,
+            };
+        }
+        self.check_torn_tail()
+    }
+
+    /// The record with the expected number: where the last one ended, or at the ring's start.
+    fn next_record(&self) -> Result<Option<FoundRecord>, OpenError> {
+        for offset in [self.at.offset, 0] {
+            let found = self
+                .read_record(offset)
+                .map_err(|source| io_error("read the log", source))?;
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_record(&self, offset: u64) -> std::io::Result<Option<FoundRecord>> {
+        let Some(header) = self.read_header(offset)? else {
+            return Ok(None);
+        };
+        let is_next = header.sequence == self.at.sequence
+            && (self.incarnation..=self.header.incarnation).contains(&header.incarnation)
+            && offset + header.record_bytes() <= self.ring.ready();
+        if !is_next {
+            return Ok(None);
+        }
+        let mut payload = vec![0; header.payload_bytes as usize];
+        self.file.read_ring(offset + HEADER_BYTES as u64, &mut payload)?;
+        let is_whole = header.matches(&payload, self.header.salt);
+        Ok(is_whole.then_some(FoundRecord {
+            offset,
+            header,
+            payload,
+        }))
+    }
+
+    fn read_header(&self, offset: u64) -> std::io::Result<Option<RecordHeader>> {
+        if offset + BLOCK_BYTES > self.ring.ready() {
+            return Ok(None);
+        }
+        let mut block = [0; HEADER_BYTES];
+        self.file.read_ring(offset, &mut block)?;
+        Ok(RecordHeader::decode(&block, self.header.salt))
+    }
+
+    /// One write is outstanding at a time: behind a torn record there is none with a larger number. If there is, or if
+    /// a checkpoint reflects it, what looks torn was acknowledged once.
+    fn check_torn_tail(&self) -> Result<(), OpenError> {
+        let mut follower = None;
+        for start in [self.at.offset, 0] {
+            let end = self.ring.ready().min(start + LOOKAHEAD_BYTES);
+            let mut offset = start;
+            while offset < end {
+                let header = self
+                    .read_header(offset)
+                    .map_err(|source| io_error("read the log", source))?;
+                if let Some(newer) = header.filter(|header| header.sequence > self.at.sequence) {
+                    if newer.commits > self.commits {
+                        return Err(older_state(newer.sequence));
+                    }
+                    follower.get_or_insert(newer.sequence);
+                }
+                offset += BLOCK_BYTES;
+            }
+        }
+        if let Some(follower) = follower {
+            let missing = self.at.sequence;
+            let what = format!("log record {missing} is unreadable, but record {follower} follows it");
+            return Err(OpenError::Corrupt(what));
+        }
+        if self.at.sequence < self.reflected {
+            return Err(older_log(self.at.sequence, self.reflected));
+        }
+        if self.at.sequence < self.stopped_at {
+            return Err(OpenError::Corrupt(format!(
+                "log record {} is unreadable, or the log is older than the state file: it had {} records when the node stopped",
+                self.at.sequence,
+                self.stopped_at - 1
+            )));
+        }
+        Ok(())
+    }
+
+    fn replay(&mut self, payload: &[u8], at: Position) -> Result<(), Malformed> {
+        for (number, op) in parse(payload)?.into_iter().enumerate() {
+            let id = OpId {
+                sequence: at.sequence,
+                number: u32::try_from(number).map_err(|_| Malformed("too many ops"))?,
+            };
+            match op {
+                Op::Event(Event::Born(born)) => self.replay_birth(&born, id)?,
+                Op::Event(Event::Installed(installed)) => self.replay_install(&installed, id)?,
+                Op::Event(Event::Removed(tombstone)) => self.bury(tombstone),
+                Op::Write(write) => self.replay_write(&write, at, id)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A birth is history once the group has a row, or was born again; and a tombstone may forbid it.
+    fn replay_birth(&mut self, born: &BirthEvent, id: OpId) -> Result<(), Malformed> {
+        let birth = &born.birth;
+        if self.lifecycle.is_forbidden(birth.group, birth.replica) {
+            return Ok(());
+        }
+        if let Some(known) = self.groups.get_mut(&birth.group)
+            && is_known(&known.log, birth)
+        {
+            if let Some(split) = birth.split.filter(|_| known.log.replica == birth.replica) {
+                known.log.keep_promises(split.hard_state);
+            }
+            return Ok(());
+        }
+        if let Some(split) = birth.split {
+            self.mark_parent(split)?;
+        }
+        let mut log = GroupLog::born(born, id);
+        if let Some(before) = self.groups.remove(&birth.group) {
+            log.succeed(&before.log);
+            self.lifecycle.discard(birth.group, &before.log);
+        }
+        let entries = VecDeque::new();
+        self.groups.insert(birth.group, FoundGroup { log, entries });
+        Ok(())
+    }
+
+    /// The parent is replayed past the split: its child's state comes from there.
+    fn mark_parent(&mut self, split: Split) -> Result<(), Malformed> {
+        let parent = self
+            .groups
+            .get_mut(&split.parent)
+            .ok_or(Malformed("a birth without the parent that it needs"))?;
+        parent.log.mark(None, split.at);
+        Ok(())
+    }
+
+    fn replay_install(&mut self, installed: &InstallEvent, id: OpId) -> Result<(), Malformed> {
+        let Install {
+            group,
+            replica,
+            snapshot,
+            ..
+        } = installed.install;
+        let Some(found) = self.live(group, replica)? else {
+            return Ok(());
+        };
+        // At and before the op that the log began with, the row tells what became of it.
+        if id > found.log.began && is_progress(&found.log, snapshot) {
+            let log = GroupLog::installed(installed, id, &found.log);
+            let before = std::mem::replace(&mut found.log, log);
+            found.entries.clear();
+            self.lifecycle.discard(group, &before);
+        }
+        Ok(())
+    }
+
+    fn bury(&mut self, tombstone: Tombstone) {
+        let Tombstone { group, lowest } = tombstone;
+        let is_news = self.lifecycle.bury(tombstone);
+        let is_below = |found: &FoundGroup| found.log.replica < lowest;
+        if is_news && self.groups.get(&group).is_some_and(is_below) {
+            let found = self.groups.remove(&group).expect("just seen");
+            self.lifecycle.discard(group, &found.log);
+        }
+    }
+
+    /// The replica that an op speaks of. `None`: it is gone, the op is history.
+    fn live(&mut self, group: GroupId, replica: ReplicaId) -> Result<Option<&mut FoundGroup>, Malformed> {
+        if self.lifecycle.is_forbidden(group, replica) {
+            return Ok(None);
+        }
+        let found = self
+            .groups
+            .get_mut(&group)
+            .ok_or(Malformed("an op of a group that was not born"))?;
+        match replica.cmp(&found.log.replica) {
+            Ordering::Less => Ok(None),
+            Ordering::Equal => Ok(Some(found)),
+            Ordering::Greater => Err(Malformed("an op of a replica that was not born")),
+        }
+    }
+
+    fn replay_write(&mut self, write: &ParsedWrite<'_>, at: Position, id: OpId) -> Result<(), Malformed> {
+        let reflected = self.reflected;
+        let Some(found) = self.live(write.group, write.replica)? else {
+            return Ok(());
+        };
+        if id < found.log.began {
+            return Ok(()); // of the log that an install or a birth replaced
+        }
+        found.log.mark(write.hard_state, write.commit);
+        let Some((first, _, _)) = write.entries.first() else {
+            return Ok(());
+        };
+        let from = (*first).max(found.log.truncated.index.next());
+        if from > found.log.last().next() {
+            return match at.sequence < reflected {
+                true => Ok(()),
+                false => Err(Malformed("entries are missing in a group's log")),
+            };
+        }
+        found.cut(from);
+        for (index, offset, bytes) in &write.entries {
+            let entry = read_entry(write.group, *index, bytes)?;
+            if *index >= from {
+                let length = u32::try_from(bytes.len()).map_err(|_| Malformed("an entry's length"))?;
+                let placed = EntryLocation::in_ring(at.sequence, at.offset + u64::from(*offset), length);
+                found.push(entry, placed)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(LogIndex, Ring, Vec<RestoredGroup>), OpenError> {
+        let mut index = LogIndex {
+            groups: BTreeMap::new(),
+            durable: self.at,
+            captured: self.tail,
+            releases: 0,
+            lifecycle: self.lifecycle,
+        };
+        let mut restored = Vec::with_capacity(self.groups.len());
+        for (group, mut found) in self.groups {
+            restored.push(found.restore(group)?);
+            index.groups.insert(group, found.log);
+        }
+        Ok((index, self.ring, restored))
+    }
+}
+
+impl FoundGroup {
+    fn cut(&mut self, from: Index) {
+        self.log.cut(from);
+        let kept =
+            usize::try_from(from.0 - self.log.truncated.index.0 - 1).expect("at most the live entries");
+        self.entries.truncate(kept);
+    }
+
+    fn push(&mut self, entry: Entry, placed: EntryLocation) -> Result<(), Malformed> {
+        if entry.id.index != self.log.last().next() {
+            return Err(Malformed("entries are missing in a group's log"));
+        }
+        self.log.push(entry.id, placed);
+        if let Payload::Membership(membership) = &entry.payload {
+            self.log
+                .memberships
+                .push_back((entry.id.index, (**membership).clone()));
+        }
+        self.entries.push_back(entry);
+        Ok(())
+    }
+
+    fn restore(&mut self, group: GroupId) -> Result<RestoredGroup, OpenError> {
+        let log = &mut self.log;
+        if log.applied.index > log.last() {
+            return Err(OpenError::Corrupt(format!(
+                "{group} has applied {}, its log ends at {}",
+                log.applied,
+                log.last()
+            )));
+        }
+        log.commit = log.commit.max(log.applied.index).min(log.last());
+        Ok(RestoredGroup {
+            group,
+            replica: log.replica,
+            restored: Restored {
+                hard_state: log.hard_state,
+                truncated: log.truncated,
+                membership: log.membership.clone(),
+                entries: std::mem::take(&mut self.entries).into(),
+                commit: log.commit,
+                applied: log.applied.index,
+                checkpointed: log.applied.index,
+            },
+            descriptor: log.descriptor.clone(),
+            after: log.parent.map(|split| split.parent),
+        })
+    }
+}

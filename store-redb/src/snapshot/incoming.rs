@@ -1,0 +1,127 @@
+//! Snapshots on their way in: rows are staged, durably and in bounded pieces, into a slot that nobody maps. An install
+//! in the log then makes the slot a group's. The merge thread writes staged rows, also in the middle of a merge.
+//!
+//! A snapshot must normally leave enough disk space for clients to go on writing. It may use the reserve, however, as long as
+//! it is no larger than the state that it replaces. A follower with a full disk rejects the writes that precede the deletes in
+//! its leader's log, so such a snapshot is the only way for the deletes to reach it.
+
+use crate::engine::Engine;
+use crate::format::slot::Slot;
+use crate::locks::lock;
+use crate::state::stagings::{Rows, Stagings};
+use multiraft::{GroupId, Space, StagingId};
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+/// A snapshot that is being staged. Dropped before [`Staging::hand_over`], it is abandoned and its rows are deleted;
+/// so it is at the next start unless a durable install used it.
+pub struct Staging {
+    engine: Arc<Engine>,
+    id: StagingId,
+    is_handed_over: bool,
+}
+
+impl Staging {
+    /// Returns `None` if too many snapshots are being staged, or if disk space is short and the snapshot replaces no state.
+    pub(crate) fn begin(engine: Arc<Engine>, replaced: Option<GroupId>) -> Option<Staging> {
+        let is_short = engine.disk_space() != Space::Ample;
+        // Without a pause, a snapshot that is too large would fill the disk again and again.
+        let is_paused = lock(&engine.snapshots.stagings).is_paused(replaced.filter(|_| is_short));
+        if is_short && replaced.is_none() || is_paused && engine.has_threads.load(Ordering::Relaxed) {
+            return None;
+        }
+        let slot = engine.new_slot();
+        let id = lock(&engine.snapshots.stagings).begin(slot, replaced)?;
+        Some(Staging {
+            engine,
+            id,
+            is_handed_over: false,
+        })
+    }
+
+    /// Queues a piece of the snapshot, in any order of keys; of equal keys the last one counts. Gives the rows back
+    /// when too much is waiting for redb: [`Staging::wait_for_room`].
+    pub fn offer(&mut self, rows: Rows) -> Result<(), Rows> {
+        lock(&self.engine.snapshots.stagings).offer(self.id, rows)?;
+        self.engine.wake_upkeep();
+        Ok(())
+    }
+
+    /// Returns `true` if the snapshot did not fit on the disk. Further rows are discarded, and it never becomes durable.
+    pub fn has_overflowed(&self) -> bool {
+        lock(&self.engine.snapshots.stagings).open[&self.id].has_overflowed
+    }
+
+    /// Blocks until another piece would be taken, or the store stops.
+    pub fn wait_for_room(&self) {
+        self.wait_while(|stagings| !stagings.has_room());
+    }
+
+    /// True when every row that was offered is durable.
+    pub fn is_durable(&self) -> bool {
+        lock(&self.engine.snapshots.stagings).is_durable(self.id)
+    }
+
+    /// Blocks until every row that was offered is durable. Returns `false` if the store stops, or if the rows do not fit on the disk.
+    #[must_use]
+    pub fn wait_until_durable(&self) -> bool {
+        self.wait_while(|stagings| stagings.open[&self.id].pieces > 0);
+        self.is_durable()
+    }
+
+    /// The snapshot is complete and durable: an install in a batch of this process run may name it, once.
+    pub fn hand_over(mut self) -> StagingId {
+        lock(&self.engine.snapshots.stagings).hand_over(self.id);
+        self.is_handed_over = true;
+        self.id
+    }
+
+    fn wait_while(&self, holds: impl Fn(&Stagings) -> bool) {
+        if !self.engine.has_threads.load(Ordering::Relaxed) {
+            while holds(&lock(&self.engine.snapshots.stagings)) && self.engine.stage_once() {}
+            return;
+        }
+        let mut stagings = lock(&self.engine.snapshots.stagings);
+        while holds(&stagings) && !self.engine.is_stopping() {
+            stagings = self
+                .engine
+                .snapshots
+                .staged
+                .wait(stagings)
+                .unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+}
+
+/// For bugs that tests seed.
+#[cfg(any(test, feature = "testing"))]
+impl Staging {
+    /// Takes it for durable, whether it is or not.
+    pub(crate) fn believe(&self) {
+        if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
+            stage.pieces = 0;
+        }
+    }
+
+    /// Stages into another slot.
+    pub(crate) fn redirect(&self, slot: Slot) {
+        if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
+            stage.slot = slot;
+        }
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if !self.is_handed_over {
+            self.engine.abandon(self.id);
+        }
+    }
+}
+
+impl fmt::Debug for Staging {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Staging({})", self.id.0)
+    }
+}

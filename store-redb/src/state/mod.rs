@@ -1,0 +1,35 @@
+//! The part of the applied state that is in memory, and the bookkeeping for writing it to disk.
+//!
+//! A worker applies entries to its memtables. A checkpoint freezes the memtables of all workers and flushes
+//! them to the sorted runs in `runs/`. The types here only hold data. The threads in `engine/` lock them and
+//! do the writing.
+//!
+//! * `memtable/` holds the rows that no checkpoint has stored yet.
+//! * `assignment.rs` assigns groups to workers.
+//! * `checkpoints.rs` tracks the checkpoint in progress.
+//! * `merge_work.rs` holds pending work for the merge thread.
+//! * `loads.rs` queues the reads that a worker must not wait for.
+//! * `readers.rs` and `stagings.rs` track outgoing and incoming snapshots.
+//! * `space_ledger.rs` holds the figures about disk space.
+
+pub(crate) mod assignment;
+pub(crate) mod checkpoints;
+pub(crate) mod loads;
+pub(crate) mod memtable;
+pub(crate) mod merge_work;
+pub(crate) mod readers;
+pub(crate) mod space_ledger;
+pub(crate) mod stagings;
+
+use readers::Readers;
+use stagings::Stagings;
+use std::sync::{Condvar, Mutex};
+
+/// The snapshots that are being read or staged.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    pub(crate) readers: Mutex<Readers>,
+    pub(crate) stagings: Mutex<Stagings>,
+    /// Staged rows became durable, or the store stops.
+    pub(crate) staged: Condvar,
+}

@@ -1,0 +1,60 @@
+//! Tracks the snapshots that are being read, and the rows that each one has left.
+
+use crate::database::tables::StorageFailure;
+use crate::format::slot::Slot;
+use crate::locks::lock;
+use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, Runs, Version};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
+
+/// Everyone who reads a snapshot.
+#[derive(Debug, Default)]
+pub(crate) struct Readers {
+    pub(crate) open: Vec<Weak<Reader>>,
+}
+
+pub(crate) struct Reader {
+    pub(crate) begun: Instant,
+    /// `None` once the snapshot is aborted.
+    pub(crate) rest: Mutex<Option<RemainingRows>>,
+}
+
+/// The rows that are still to be read.
+pub(crate) struct RemainingRows {
+    pub(crate) version: Arc<Version>,
+    pub(crate) ranges: VecDeque<KeyRange>,
+    pub(crate) cursor: Option<Cursor>,
+    /// A row that was read, but did not fit into the last chunk.
+    pub(crate) next: Option<(Bytes, Bytes)>,
+}
+
+impl RemainingRows {
+    pub(crate) fn next_row(&mut self, runs: &Runs) -> Result<Option<(Bytes, Bytes)>, StorageFailure> {
+        while self.next.is_none() {
+            if let Some(cursor) = &mut self.cursor
+                && cursor.advance(runs)?
+            {
+                let key = Bytes::copy_from_slice(Slot::user_key(cursor.key())?);
+                self.next = cursor.read(runs, Depth::Whole)?.map(|value| (key, value.bytes));
+            } else if let Some(range) = self.ranges.pop_front() {
+                self.cursor = Some(Cursor::new(
+                    &self.version,
+                    range,
+                    Direction::Forward,
+                    Access::Bulk,
+                ));
+            } else {
+                break;
+            }
+        }
+        Ok(self.next.take())
+    }
+}
+
+impl Reader {
+    pub(crate) fn abort(&self) {
+        *lock(&self.rest) = None;
+    }
+}

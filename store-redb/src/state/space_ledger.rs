@@ -1,0 +1,101 @@
+//! Holds the latest figures about disk space. `engine/disk_space.rs` updates them and decides what fits.
+
+use multiraft::Space;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Instant;
+
+/// The space as it was last read. All figures are bytes.
+#[derive(Debug)]
+pub(crate) struct SpaceLedger {
+    /// The free space of the file system, or `u64::MAX` if the disk does not report it.
+    pub(crate) free: AtomicU64,
+    /// The blocks of the state file.
+    pub(crate) used: AtomicU64,
+    /// An estimate of the pages that became free since the last sweep.
+    freed: AtomicU64,
+    /// The entries that were accepted but not applied at the last count.
+    pub(crate) unapplied: AtomicU64,
+    /// The entries that were submitted since that count.
+    pub(crate) appended: AtomicU64,
+    /// False once the file system has refused to punch a hole.
+    pub(crate) can_punch: AtomicBool,
+    /// Set periodically, so that a busy store is swept, too.
+    pub(crate) wants_sweep: AtomicBool,
+    /// The free pages that the last sweep found but could not punch, plus `StateFile::written` at that time.
+    pub(crate) unpunched: AtomicU64,
+    /// Set while checkpoints leave the ring's tail, because entries that peers need do not fit into the cold table.
+    pub(crate) holds_tail: AtomicBool,
+    /// Set while the merge thread has nothing to do.
+    pub(crate) is_settled: AtomicBool,
+    /// Set if the checkpoint thread has work that waits for space.
+    pub(crate) is_blocked: AtomicBool,
+    /// The last result of `Engine::disk_space`.
+    pub(crate) state: AtomicU8,
+    pub(crate) hurry: Mutex<EarlyCheckpoints>,
+    pub(crate) reported: Mutex<SpaceReports>,
+}
+
+/// The reports to `Options::on_space`.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceReports {
+    /// The level of the last report, and its time.
+    pub(crate) level: Space,
+    pub(crate) at: Option<Instant>,
+    /// The level at the last look.
+    pub(crate) seen: Space,
+}
+
+/// The state of the checkpoints that are written before their time.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyCheckpoints {
+    /// The checkpoints without new writes since space became short.
+    pub(crate) settled: u64,
+    /// When tombstones were first seen in the active memtables.
+    pub(crate) deletes_since: Option<Instant>,
+}
+
+impl Default for SpaceLedger {
+    fn default() -> SpaceLedger {
+        SpaceLedger {
+            free: AtomicU64::new(u64::MAX),
+            used: AtomicU64::new(0),
+            // An earlier process may have left any number of free pages.
+            freed: AtomicU64::new(u64::MAX / 2),
+            unapplied: AtomicU64::new(0),
+            appended: AtomicU64::new(0),
+            can_punch: AtomicBool::new(true),
+            wants_sweep: AtomicBool::new(false),
+            unpunched: AtomicU64::new(0),
+            holds_tail: AtomicBool::new(false),
+            is_settled: AtomicBool::new(false),
+            is_blocked: AtomicBool::new(false),
+            state: AtomicU8::new(0),
+            hurry: Mutex::default(),
+            reported: Mutex::default(),
+        }
+    }
+}
+
+impl SpaceLedger {
+    pub(crate) fn free(&self) -> u64 {
+        self.free.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn freed(&self) -> u64 {
+        self.freed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_freed(&self, bytes: u64) {
+        self.freed.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Records a sweep that began when [`SpaceLedger::freed`] was `bytes`.
+    pub(crate) fn note_returned(&self, bytes: u64) {
+        self.freed.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}

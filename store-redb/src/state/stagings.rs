@@ -1,0 +1,177 @@
+//! Tracks the incoming snapshots that are being staged, and the rows that wait to be written for them.
+
+use crate::format::slot::Slot;
+use crate::limits::{GROUP_STAGING_PAUSE, STAGED_BYTES_MAX, STAGING_PAUSE, STAGINGS_MAX};
+use crate::runs::NewExtent;
+use bytes::Bytes;
+use multiraft::{GroupId, StagingId};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+/// Keys and values of a snapshot.
+pub type Rows = Vec<(Bytes, Bytes)>;
+
+/// Snapshots that are being staged.
+#[derive(Debug, Default)]
+pub(crate) struct Stagings {
+    begun: u64,
+    pub(crate) open: BTreeMap<StagingId, Stage>,
+    waiting: VecDeque<StagedRows>,
+    waiting_bytes: usize,
+    /// When a snapshot last did not fit on the disk.
+    overflowed: Option<Instant>,
+    /// The groups whose snapshots recently did not fit, and when.
+    overflowed_groups: BTreeMap<GroupId, Instant>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Stage {
+    pub(crate) slot: Slot,
+    /// The group whose state the snapshot replaces, if that is known.
+    replaced: Option<GroupId>,
+    /// The disk space that the durable pieces take.
+    written_bytes: u64,
+    /// Pieces that are not durable yet.
+    pub(crate) pieces: usize,
+    /// A piece did not fit on the disk, so the snapshot never becomes durable.
+    pub(crate) has_overflowed: bool,
+    /// An install may use it: nobody holds it any more.
+    pub(crate) is_handed_over: bool,
+}
+
+/// One piece of a snapshot, on its way to redb.
+#[derive(Debug)]
+pub(crate) struct StagedRows {
+    staging: StagingId,
+    pub(crate) slot: Slot,
+    pub(crate) rows: Rows,
+}
+
+impl Stagings {
+    pub(crate) fn is_full(&self) -> bool {
+        self.open.len() >= STAGINGS_MAX
+    }
+
+    /// Returns `true` if any snapshot has just overflowed, or one of `group` has done so recently.
+    pub(crate) fn is_paused(&mut self, group: Option<GroupId>) -> bool {
+        self.overflowed_groups
+            .retain(|_, at| at.elapsed() < GROUP_STAGING_PAUSE);
+        self.overflowed.is_some_and(|at| at.elapsed() < STAGING_PAUSE)
+            || group.is_some_and(|group| self.overflowed_groups.contains_key(&group))
+    }
+
+    pub(crate) fn begin(&mut self, slot: Slot, replaced: Option<GroupId>) -> Option<StagingId> {
+        if self.is_full() {
+            return None;
+        }
+        self.begun += 1;
+        let id = StagingId(self.begun);
+        let stage = Stage {
+            slot,
+            replaced,
+            written_bytes: 0,
+            pieces: 0,
+            has_overflowed: false,
+            is_handed_over: false,
+        };
+        self.open.insert(id, stage);
+        Some(id)
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.waiting_bytes < STAGED_BYTES_MAX
+    }
+
+    pub(crate) fn offer(&mut self, staging: StagingId, rows: Rows) -> Result<(), Rows> {
+        if !self.has_room() {
+            return Err(rows);
+        }
+        let stage = self
+            .open
+            .get_mut(&staging)
+            .expect("a staging is open while it is held");
+        if stage.has_overflowed {
+            return Ok(());
+        }
+        stage.pieces += 1;
+        let slot = stage.slot;
+        self.waiting_bytes += bytes_of(&rows);
+        self.waiting.push_back(StagedRows { staging, slot, rows });
+        Ok(())
+    }
+
+    pub(crate) fn is_durable(&self, staging: StagingId) -> bool {
+        self.open[&staging].pieces == 0 && !self.open[&staging].has_overflowed
+    }
+
+    pub(crate) fn hand_over(&mut self, staging: StagingId) {
+        let stage = self
+            .open
+            .get_mut(&staging)
+            .expect("a staging is open while it is held");
+        assert!(
+            stage.pieces == 0 && !stage.has_overflowed,
+            "a snapshot is durable before an install names it"
+        );
+        stage.is_handed_over = true;
+    }
+
+    /// For an install: nobody else will name it.
+    pub(crate) fn take(&mut self, staging: StagingId) -> Slot {
+        let stage = self.open.remove(&staging).filter(|stage| stage.is_handed_over);
+        stage.expect("an install names a complete snapshot, once").slot
+    }
+
+    pub(crate) fn abandon(&mut self, staging: StagingId) -> Slot {
+        let stage = self
+            .open
+            .remove(&staging)
+            .expect("a staging is open while it is held");
+        self.waiting.retain(|piece| piece.staging != staging);
+        self.waiting_bytes = self.waiting.iter().map(|piece| bytes_of(&piece.rows)).sum();
+        stage.slot
+    }
+
+    /// Adds `extents` to the sizes of the snapshots that `pieces` belong to. Returns the replaced group and the size of each.
+    pub(crate) fn add_written(
+        &mut self,
+        pieces: &[StagedRows],
+        extents: &[NewExtent],
+    ) -> Vec<(Option<GroupId>, u64)> {
+        let has_piece = |id: &StagingId| pieces.iter().any(|piece| piece.staging == *id);
+        let stages = self.open.iter_mut().filter(|(id, _)| has_piece(id));
+        let sizes = stages.map(|(_, stage)| {
+            let prefix = stage.slot.key(&[]);
+            let own = extents
+                .iter()
+                .filter(|new| new.extent.keys.start.starts_with(&prefix));
+            stage.written_bytes += own.map(|new| new.extent.bytes()).sum::<u64>();
+            (stage.replaced, stage.written_bytes)
+        });
+        sizes.collect()
+    }
+
+    /// What the next transaction writes.
+    pub(crate) fn take_waiting(&mut self) -> Vec<StagedRows> {
+        self.waiting_bytes = 0;
+        self.waiting.drain(..).collect()
+    }
+
+    pub(crate) fn ended(&mut self, pieces: &[StagedRows], has_overflowed: bool) {
+        if has_overflowed {
+            self.overflowed = Some(Instant::now());
+        }
+        for piece in pieces {
+            if let Some(stage) = self.open.get_mut(&piece.staging) {
+                stage.pieces -= 1;
+                stage.has_overflowed |= has_overflowed;
+                let group = stage.replaced.filter(|_| has_overflowed);
+                self.overflowed_groups.extend(group.zip(self.overflowed));
+            }
+        }
+    }
+}
+
+fn bytes_of(rows: &Rows) -> usize {
+    rows.iter().map(|(key, value)| key.len() + value.len()).sum()
+}

@@ -1,0 +1,12 @@
+//! The handles through which one worker thread uses the store.
+//!
+//! Each worker has one handle for the log and one for the applied state. Both refer to the engine that all
+//! workers share.
+//!
+//! * `raft_storage.rs` has `WorkerStorage`, through which the worker writes to the log.
+//! * `state.rs` has `WorkerState`, through which the state machine reads and writes rows.
+//! * `scan.rs` merges the memtables with the stored runs for a range scan.
+
+pub(crate) mod raft_storage;
+pub(crate) mod scan;
+pub(crate) mod state;
