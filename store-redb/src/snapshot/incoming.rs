@@ -6,7 +6,6 @@
 //! its leader's log, so such a snapshot is the only way for the deletes to reach it.
 
 use crate::engine::Engine;
-use crate::format::slot::Slot;
 use crate::locks::lock;
 use crate::state::stagings::{Rows, Stagings};
 use multiraft::{GroupId, Space, StagingId};
@@ -105,7 +104,7 @@ impl Staging {
     }
 
     /// Stages into another slot.
-    pub(crate) fn redirect(&self, slot: Slot) {
+    pub(crate) fn redirect(&self, slot: crate::format::slot::Slot) {
         if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
             stage.slot = slot;
         }
