@@ -1,16 +1,22 @@
 //! One replica of this node, with its members (`members`) and everyone who waits for it (`waiters`).
 
+mod campaigns;
+mod loads;
+
+pub(crate) use campaigns::ChildCampaigns;
+pub(crate) use loads::GroupLoads;
+
 use crate::limits::{REMOVAL_CHECK_INTERVAL, STATELESS_PATIENCE};
 use crate::machine::StateMachine;
 use crate::members::Members;
+use crate::snapshot::{Reply, SnapshotHead};
 use crate::storage::GroupRow;
 use crate::types::{
-    Entry, EntryId, GroupId, Index, Instant, Life, Membership, NodeId, Payload, Refusal, ReplicaId, Stamp,
-    Ticket,
+    Entry, EntryId, GroupId, Index, Instant, Life, Membership, NodeId, Payload, Refusal, ReplicaId,
+    StagingId, Stamp, Ticket,
 };
 use crate::waiters::{Answers, ReadHorizon, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
-use crate::worker::{ChildCampaigns, Clock, GroupLoads, Installing};
 use bytes::Bytes;
 use raft_core::{LeadershipChange, MemberChange, ReadId, Refused, Replica};
 use std::time::Duration;
@@ -33,7 +39,7 @@ pub(crate) struct Group {
     /// A log write or an applied entry since the last row.
     pub(crate) dirty: bool,
     /// It has no state, and heard something last then.
-    pub(crate) stateless: Option<Instant>,
+    pub(crate) uninitialized: Option<Instant>,
     /// It was split off a group that is led here, and has no leader yet.
     pub(crate) campaigns: Option<ChildCampaigns>,
     /// Its own removal is applied.
@@ -46,6 +52,14 @@ pub(crate) struct Group {
     pub(crate) loads: GroupLoads,
 }
 
+/// A snapshot whose install is decided and not durable.
+#[derive(Debug)]
+pub(crate) struct Installing {
+    pub(crate) staging: StagingId,
+    pub(crate) head: SnapshotHead,
+    pub(crate) reply: Reply,
+}
+
 /// The worker's visits to a group.
 #[derive(Debug, Default)]
 struct Visit {
@@ -53,22 +67,6 @@ struct Visit {
     is_on: bool,
     /// It rested when the last one ended.
     rests: bool,
-}
-
-/// What a turn is taken with.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Moment {
-    /// The host's clock, fixed for the turn.
-    pub(crate) now: Instant,
-    /// The wall clock, if somebody needed it.
-    pub(crate) wall: Option<Stamp>,
-}
-
-impl Moment {
-    /// The wall clock, read once.
-    pub(crate) fn wall(&mut self, clock: &impl Clock) -> Stamp {
-        *self.wall.get_or_insert_with(|| clock.stamp())
-    }
 }
 
 impl Group {
@@ -89,7 +87,7 @@ impl Group {
             armed: None,
             visit: Visit::default(),
             dirty: true,
-            stateless: None,
+            uninitialized: None,
             campaigns: None,
             is_removed: false,
             removal_check_at: None,
@@ -129,7 +127,7 @@ impl Group {
     /// The node of a replica: by the membership in force, or as it said itself.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let home = self.replica.node_of(replica);
-        home.or_else(|| self.members.node_of_stranger(replica))
+        home.or_else(|| self.members.node_of_non_member(replica))
     }
 
     /// Hands this turn's reads to the replica.
@@ -211,7 +209,7 @@ impl Group {
         answers: &mut Answers,
     ) {
         self.applied = snapshot;
-        self.stateless = None;
+        self.uninitialized = None;
         self.is_removed |= self.members.follow(membership, now);
         self.waiters.on_installed(snapshot.index, answers);
     }
@@ -220,7 +218,7 @@ impl Group {
     pub(crate) fn has_removed(&self, asker: ReplicaId, last: EntryId) -> bool {
         let is_member = self.members.applied().nodes.contains_key(&asker);
         let is_of_the_past = last.index <= self.applied.index || last.term < self.applied.term;
-        self.stateless.is_none() && !is_member && is_of_the_past
+        self.uninitialized.is_none() && !is_member && is_of_the_past
     }
 
     /// An entry that is not before the one that added this replica: its last one; or, as long as it has a state from before
@@ -237,7 +235,7 @@ impl Group {
 
     /// A member spoke.
     pub(crate) fn on_heard(&mut self, replica: ReplicaId, now: Instant) {
-        self.stateless = self.stateless.map(|_| now);
+        self.uninitialized = self.uninitialized.map(|_| now);
         self.members.on_heard(replica, now);
     }
 
@@ -250,8 +248,8 @@ impl Group {
     }
 
     /// Whom it asks now whether it left, having heard nobody.
-    pub(crate) fn ask_around(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
-        match self.lonely_at().is_some_and(|at| at <= now) {
+    pub(crate) fn members_to_ask(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
+        match self.membership_check_at().is_some_and(|at| at <= now) {
             true => self.members.ask_others(now),
             false => Vec::new(),
         }
@@ -261,7 +259,7 @@ impl Group {
     /// `worker::lifecycle`). A voter notices that its leader is gone. A learner does not, so it asks whenever it
     /// `asks_members`.
     pub(crate) fn is_removal_check_due(&mut self, now: Instant, asks_members: bool) -> bool {
-        if self.stateless.is_some() || self.replica.leader().is_some() && !asks_members {
+        if self.uninitialized.is_some() || self.replica.leader().is_some() && !asks_members {
             return false;
         }
         let next = now + REMOVAL_CHECK_INTERVAL;
@@ -272,10 +270,10 @@ impl Group {
         is_due
     }
 
-    fn lonely_at(&self) -> Option<Instant> {
+    fn membership_check_at(&self) -> Option<Instant> {
         // At rest it will hear of its leader's node, and so of nothing in vain.
-        let lonely_at = self.members.lonely_at(self.stateless.is_none());
-        lonely_at.filter(|_| !self.replica.is_resting())
+        let membership_check_at = self.members.membership_check_at(self.uninitialized.is_none());
+        membership_check_at.filter(|_| !self.replica.is_resting())
     }
 
     /// Evaluates reads that can be served. Once there is no `room` left, or it `is_late`, each group serves one a turn.
@@ -320,8 +318,8 @@ impl Group {
             self.waiters.deadline(),
             // What `worker::lifecycle` or `worker::splits` has to do for it.
             self.members.departed_at().filter(|_| self.waiters.leads),
-            self.stateless.map(|heard| heard + STATELESS_PATIENCE),
-            self.lonely_at(),
+            self.uninitialized.map(|heard| heard + STATELESS_PATIENCE),
+            self.membership_check_at(),
             self.campaigns.map(|campaigns| campaigns.next),
         ];
         all.into_iter().flatten().min()

@@ -17,14 +17,14 @@ pub(crate) struct Members {
     home: Option<NodeId>,
     standing: Standing,
     /// When it last heard anything.
-    spoken: Instant,
+    last_heard: Instant,
     /// Members that said something to this replica: they need not be told that they are.
     heard: Vec<ReplicaId>,
     /// Left the group, and are not known to be gone.
     departed: BTreeMap<ReplicaId, Departed>,
     /// Where replicas live that spoke to this one and are in no membership it knows: a log that lags may be asked
     /// for its vote by a newer member.
-    strangers: BTreeMap<ReplicaId, NodeId>,
+    non_members: BTreeMap<ReplicaId, NodeId>,
 }
 
 /// A replica's part in the membership: asked for in every visit, and so not looked up there.
@@ -65,7 +65,7 @@ impl Departed {
 }
 
 /// Whether this may be the first that its receiver hears of a group.
-pub(crate) fn says_hello(message: &Message) -> bool {
+pub(crate) fn may_be_first_contact(message: &Message) -> bool {
     matches!(
         message,
         Message::Heartbeat { .. } | Message::PreVote { .. } | Message::Vote { .. }
@@ -79,10 +79,10 @@ impl Members {
             home: applied.nodes.get(&id).copied(),
             standing: Standing::of(id, &applied),
             applied,
-            spoken: Instant(0),
+            last_heard: Instant(0),
             heard: Vec::new(),
             departed: BTreeMap::new(),
-            strangers: BTreeMap::new(),
+            non_members: BTreeMap::new(),
         }
     }
 
@@ -121,21 +121,21 @@ impl Members {
     }
 
     /// Remembers that `replica` spoke from `node`, so that it can be answered.
-    pub(crate) fn on_stranger(&mut self, replica: ReplicaId, node: NodeId) {
-        if self.strangers.len() >= STRANGERS_MAX && !self.strangers.contains_key(&replica) {
-            self.strangers.clear();
+    pub(crate) fn on_non_member(&mut self, replica: ReplicaId, node: NodeId) {
+        if self.non_members.len() >= STRANGERS_MAX && !self.non_members.contains_key(&replica) {
+            self.non_members.clear();
         }
-        self.strangers.insert(replica, node);
+        self.non_members.insert(replica, node);
     }
 
     /// The node of a replica that spoke and is no member.
-    pub(crate) fn node_of_stranger(&self, replica: ReplicaId) -> Option<NodeId> {
-        self.strangers.get(&replica).copied()
+    pub(crate) fn node_of_non_member(&self, replica: ReplicaId) -> Option<NodeId> {
+        self.non_members.get(&replica).copied()
     }
 
     /// A member spoke.
     pub(crate) fn on_heard(&mut self, replica: ReplicaId, now: Instant) {
-        self.spoken = now;
+        self.last_heard = now;
         let is_news = !self.heard.contains(&replica) && !self.has_heard_all();
         if is_news && self.applied.nodes.contains_key(&replica) {
             self.heard.push(replica);
@@ -154,7 +154,9 @@ impl Members {
         }
         let nodes = &self.applied.nodes;
         let is_alone = |node: NodeId| nodes.values().filter(|home| **home == node).count() == 1;
-        let first = messages.iter().filter(|envelope| says_hello(&envelope.message));
+        let first = messages
+            .iter()
+            .filter(|envelope| may_be_first_contact(&envelope.message));
         let unheard = first.filter(|envelope| !self.heard.contains(&envelope.to));
         let homes = unheard.filter_map(|envelope| Some((envelope.to, *nodes.get(&envelope.to)?)));
         homes.filter(|(_, node)| is_alone(*node)).collect()
@@ -176,17 +178,17 @@ impl Members {
 
     /// Those that left and are to be told so now, by a leader.
     pub(crate) fn ask_departed(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
-        let mut told = Vec::new();
+        let mut recipients = Vec::new();
         let due = self
             .departed
             .iter_mut()
             .filter(|(_, departed)| departed.next <= now);
         for (replica, departed) in due {
             departed.asked(now);
-            told.push((*replica, departed.node));
+            recipients.push((*replica, departed.node));
         }
         self.departed.retain(|_, departed| departed.asks <= GONE_ASKS_MAX);
-        told
+        recipients
     }
 
     /// When the first of them is to be told again.
@@ -196,18 +198,18 @@ impl Members {
 
     /// Whom a replica asks that hears nobody.
     pub(crate) fn ask_others(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
-        self.spoken = now;
+        self.last_heard = now;
         let others = self.applied.nodes.iter().filter(|(id, _)| **id != self.id);
         others.map(|(id, node)| (*id, *node)).collect()
     }
 
     /// Who has a state and no vote does not campaign when it hears nobody, and so would never hear that it left: when it asks.
-    pub(crate) fn lonely_at(&self, has_state: bool) -> Option<Instant> {
+    pub(crate) fn membership_check_at(&self, has_state: bool) -> Option<Instant> {
         let has_no_vote = match self.standing {
             Standing::Voter => false,
             Standing::Learner => true,
             Standing::Outside => has_state,
         };
-        has_no_vote.then(|| self.spoken + LONELY_PATIENCE)
+        has_no_vote.then(|| self.last_heard + LONELY_PATIENCE)
     }
 }

@@ -191,18 +191,18 @@ impl BulkSource for Source {
 
     fn ended(self: Box<Self>, outcome: BulkOutcome) {
         let is_refused = matches!(outcome, BulkOutcome::Refused(_));
-        let (outcome, words) = match outcome {
+        let (outcome, reason) = match outcome {
             BulkOutcome::Taken(answer) => match wire::decode_position(&answer) {
                 Some(index) => (SnapshotOutcome::Taken(index), String::new()),
                 None => (SnapshotOutcome::Failed, "an answer without a position".to_owned()),
             },
-            BulkOutcome::Refused(words) => (
+            BulkOutcome::Refused(reason) => (
                 SnapshotOutcome::Failed,
-                format!("{}{words}", SnapshotFailure::REFUSED),
+                format!("{}{reason}", SnapshotFailure::REFUSED),
             ),
-            BulkOutcome::Cancelled(words) => (SnapshotOutcome::Failed, format!("cancelled: {words}")),
+            BulkOutcome::Cancelled(reason) => (SnapshotOutcome::Failed, format!("cancelled: {reason}")),
             BulkOutcome::NotSent(_) => (SnapshotOutcome::Failed, String::new()),
-            BulkOutcome::Lost(words) => (SnapshotOutcome::Failed, format!("lost: {words}")),
+            BulkOutcome::Lost(reason) => (SnapshotOutcome::Failed, format!("lost: {reason}")),
         };
         self.back.push(Event::Snapshot(Box::new(SnapshotEvent::Sent(Sent {
             group: self.order.address.group,
@@ -211,7 +211,7 @@ impl BulkSource for Source {
             order: self.order.id,
             outcome,
             too_old: (self.is_behind || is_refused).then_some(self.holds),
-            words,
+            reason,
         }))));
     }
 }

@@ -16,8 +16,7 @@
 //! it takes the second piece, so a snapshot that is not news costs little more than its head.
 
 use crate::bulk::BULK_PIECE_BYTES_MAX;
-use crate::storage::StagingId;
-use crate::types::{EntryId, GroupId, Index, Life, Membership, NodeId, ReplicaId, Term};
+use crate::types::{EntryId, GroupId, Index, Life, Membership, NodeId, ReplicaId, StagingId, Term};
 use bytes::Bytes;
 use raft_core::{OrderId, SnapshotOutcome};
 use std::fmt;
@@ -124,7 +123,7 @@ pub struct Sent {
     /// refused it, as one that has a child of a split already does with a state from before the split.
     pub(crate) too_old: Option<Index>,
     /// Why, in words, when it failed. Empty: it was not begun, for want of a link or of its turn, and is ordered again.
-    pub(crate) words: String,
+    pub(crate) reason: String,
 }
 
 /// Asks whether a snapshot is news.

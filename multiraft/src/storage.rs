@@ -5,6 +5,7 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::network::Outgoing;
 use crate::room::Room;
 use crate::snapshot::{NoReader, SnapshotReader};
+pub use crate::types::StagingId;
 use crate::types::{Entries, Entry, EntryId, GroupId, HardState, Index, Life, Membership, NodeId, ReplicaId};
 use bytes::Bytes;
 use raft_core::WriteId;
@@ -93,11 +94,6 @@ pub struct Split {
     /// The child's term and vote: it may have voted before this node applied the split.
     pub hard_state: HardState,
 }
-
-/// Names a snapshot that is being staged, or is staged, in this process run. How its rows get there is between the
-/// state machine and the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StagingId(pub u64);
 
 /// A snapshot replaces a replica's log and state: never merges with them. Its rows are staged, durably, before.
 /// The replica was born before, or is in this batch, and applies nothing until it hears `Completion::Installed`.

@@ -30,6 +30,12 @@ impl fmt::Display for GroupId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life(pub u64);
 
+/// Identifies a snapshot that is being staged or is staged. The ID is valid until the process exits.
+///
+/// How the snapshot's rows reach the staging area is up to the state machine and the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StagingId(pub u64);
+
 /// Where the answer to one proposal or read goes. Answered exactly once, or dropped with the process.
 #[derive(Clone)]
 pub struct Ticket {

@@ -23,7 +23,7 @@ pub(crate) struct Waiters {
     /// Whether the replica leads, as far as announced.
     pub(crate) leads: bool,
     /// Leadership was lost with proposals waiting: when those still waiting become `Unknown`.
-    doubt: Option<Instant>,
+    give_up_at: Option<Instant>,
     asked: BTreeMap<ReadId, Vec<Query>>,
     granted: Vec<Granted>,
     /// Granted reads that wait for a load from the disk, oldest first.
@@ -308,10 +308,10 @@ impl Waiters {
             // Nobody need ever propose again: their outcome might never show.
             self.give_up_from(last.next(), answers);
         }
-        self.doubt = if change.is_self || !self.has_proposals() {
+        self.give_up_at = if change.is_self || !self.has_proposals() {
             None
         } else {
-            self.doubt.or(Some(now + patience))
+            self.give_up_at.or(Some(now + patience))
         };
     }
 
@@ -402,7 +402,7 @@ impl Waiters {
             self.give_up_change(answers);
         }
         if !self.has_proposals() {
-            self.doubt = None;
+            self.give_up_at = None;
         }
     }
 
@@ -527,8 +527,8 @@ impl Waiters {
             let refused = Refused::NotLeader(replica.leader());
             self.refuse_reads(queries, refusal(replica, refused), answers);
         }
-        if self.doubt.is_some_and(|until| until <= now) {
-            self.doubt = None;
+        if self.give_up_at.is_some_and(|until| until <= now) {
+            self.give_up_at = None;
             self.give_up_change(answers);
             // Not all that is counted: proposals of this turn may have arrived already.
             for lost in self.proposed.drain(..) {
@@ -540,7 +540,7 @@ impl Waiters {
 
     /// When to give up next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.doubt.into_iter().chain(self.reads_until()).min()
+        self.give_up_at.into_iter().chain(self.reads_until()).min()
     }
 
     fn reads_until(&self) -> Option<Instant> {
@@ -587,7 +587,10 @@ impl Waiters {
                 first.id,
                 last.id
             );
-            assert!(self.leads || self.doubt.is_some(), "{group}: waits for nothing");
+            assert!(
+                self.leads || self.give_up_at.is_some(),
+                "{group}: waits for nothing"
+            );
         }
     }
 

@@ -36,15 +36,16 @@ use crate::limits::{
     PAYLOAD_BYTES_MAX, PIN_FRAME_BYTES_MAX, PIN_PARTS_MAX,
 };
 use crate::neighbours::Beat;
-use crate::network::{Frame, Lane};
 use crate::snapshot::{Address, HEAD_BYTES_MAX, SnapshotHead};
 use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Stamp, Term};
 use bytes::Bytes;
+use frame::{Frame, Lane};
 use raft_core::{AppendOutcome, Envelope, Message, Round};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+pub(crate) mod frame;
 #[cfg(test)]
 mod tests;
 

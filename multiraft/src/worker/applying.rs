@@ -17,15 +17,17 @@
 //! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the groups that
 //!   were not served.
 
-use super::{Clock, Worker, mark_dirty, touch};
+use super::clock::Clock;
+use super::{Worker, touch};
+use crate::group::GroupLoads;
 use crate::limits::{
     APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
-    UNAPPLIED_BYTES_MAX,
 };
 use crate::machine::{LoadId, SplitChild, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::types::{Entries, Entry, GroupId, Index};
+use bytes::Bytes;
 use raft_core::Replica;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -38,68 +40,16 @@ const RESUMED_ENTRIES_MAX: NonZeroU32 =
 /// The groups of a worker that wait for loads or for time to apply.
 #[derive(Debug, Default)]
 pub(super) struct Applying {
+    /// The committed entries that replicas handed out in this turn, in the order of their groups.
+    pub(super) committed: Vec<(GroupId, Entries)>,
+    /// A reusable buffer for the state machine's answers to one batch.
+    results: Vec<Bytes>,
     /// The groups to visit when a load has ended. A group may have been removed since.
     waiting: BTreeSet<(LoadId, GroupId)>,
     /// The entries that were appended in this turn and are to be prefetched.
     appended: Vec<(GroupId, Entries)>,
     /// The first group that the last turn had no time for.
     postponed: Option<GroupId>,
-}
-
-/// The loads that the entries of one group need.
-#[derive(Debug, Default)]
-pub(crate) struct GroupLoads {
-    /// The load until whose end the replica hands out no entries.
-    awaited: Option<LoadId>,
-    /// The last entry of the batch that was deferred last.
-    batch_end: Index,
-    /// The number of times the deferred batch has waited.
-    rounds: u8,
-    /// The number of times that the limit for a batch is halved.
-    halvings: u32,
-    /// The number of further log writes that are prefetched if none of them needs a load.
-    prefetches: u8,
-}
-
-impl GroupLoads {
-    /// Returns `true` while the group's committed entries wait for a load.
-    pub(crate) fn is_waiting(&self) -> bool {
-        self.awaited.is_some()
-    }
-
-    /// Returns `true` if the group has needed loads recently and is too far behind to take more entries.
-    pub(super) fn is_backlogged(&self, replica: &Replica) -> bool {
-        self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
-    }
-
-    /// Returns the entries to try now: those of the batch that was deferred, or else the first ones of `committed`, which is not
-    /// empty.
-    fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
-        if committed[0].id.index > self.batch_end {
-            self.halvings = match std::mem::take(&mut self.rounds) {
-                0 | 1 => self.halvings.saturating_sub(1),
-                2 => self.halvings,
-                _ => (self.halvings + 2).min((BATCH_ENTRIES_MAX / BATCH_ENTRIES_MIN).ilog2()),
-            };
-            return &committed[..committed.len().min(self.batch_entries() as usize)];
-        }
-        match self.rounds {
-            LOAD_ROUNDS_MAX => &committed[..1],
-            _ => &committed[..committed.partition_point(|entry| entry.id.index <= self.batch_end)],
-        }
-    }
-
-    fn batch_entries(&self) -> u32 {
-        BATCH_ENTRIES_MAX >> self.halvings
-    }
-
-    /// Records that `batch` waits for `load`.
-    fn defer(&mut self, batch: &[Entry], load: LoadId) {
-        self.awaited = Some(load);
-        self.batch_end = batch.last().expect("batches are not empty").id.index;
-        self.rounds += 1;
-        self.prefetches = PREFETCHED_WRITES;
-    }
 }
 
 impl Applying {
@@ -122,14 +72,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Applies the entries that were handed out in this turn, or gives them back to their replicas.
     pub(super) fn apply(&mut self, clock: &impl Clock) {
         let postponed = self.applying.postponed.take();
-        if !self.committed.is_empty() {
+        if !self.applying.committed.is_empty() {
             self.apply_from(postponed, clock);
         }
         self.prefetch(); // last, because loads run in order and these are the least urgent
     }
 
     fn apply_from(&mut self, first: Option<GroupId>, clock: &impl Clock) {
-        let mut committed = std::mem::take(&mut self.committed);
+        let mut committed = std::mem::take(&mut self.applying.committed);
         let earlier = committed.partition_point(|(id, _)| Some(*id) < first);
         committed.rotate_left(earlier);
         let is_one_batch = matches!(&committed[..], [(id, entries)]
@@ -145,7 +95,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.apply_group(id, &entries, &is_late, &mut born);
             }
         }
-        self.committed = committed; // keeps its room
+        self.applying.committed = committed; // keeps its room
         self.start_children(born);
     }
 
@@ -167,14 +117,19 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 take_back(touch(&mut self.busy, id, group));
                 return self.applying.wait(id, Some(load));
             }
-            self.results.clear();
-            self.machine.apply(id, entries, &mut self.results);
+            self.applying.results.clear();
+            self.machine.apply(id, entries, &mut self.applying.results);
             let children = self.machine.split_off();
             born.extend(children.into_iter().map(|child| (id, child)));
-            group.on_applied(entries, &mut self.results, &mut self.answers, self.moment.now);
-            mark_dirty(&mut self.dirty, id, group);
+            group.on_applied(
+                entries,
+                &mut self.applying.results,
+                &mut self.requests.answers,
+                self.moment.now,
+            );
+            self.checkpoints.mark_dirty(id, group);
             if group.is_removed {
-                self.removed.push(id);
+                self.lifecycle.removed.push(id);
             }
             self.counters.applied += entries.len() as u64;
             committed = &committed[entries.len()..];

@@ -11,34 +11,25 @@
 //!   now and then whether it was removed (R9).
 
 use super::Worker;
-use super::lifecycle::removal_check;
+use super::lifecycle::{Barred, removal_check};
+use super::opening::{entry_id_at, was_member};
 use crate::limits::REMOVAL_CHECK_INTERVAL;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
-use crate::storage::{GroupRow, RaftStorage};
+use crate::storage::RaftStorage;
 use crate::types::{EntryId, GroupId, Index, Instant, ReplicaId};
 use crate::wire::ORDINAL_MAX;
 use raft_core::Restored;
-
-/// A member that does nothing.
-#[derive(Debug)]
-pub(super) struct Barred {
-    pub(super) replica: ReplicaId,
-    /// An entry that is not before the one that added the replica. See `Group::horizon`.
-    horizon: EntryId,
-    /// What the next checkpoint must say about it.
-    pub(super) row: Option<GroupRow>,
-}
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// By order of the host.
     pub(super) fn bar(&mut self, id: GroupId) {
         let found = self.groups.get(&id);
-        if found.is_none_or(|found| found.stateless.is_some() || found.installing.is_some()) {
+        if found.is_none_or(|found| found.uninitialized.is_some() || found.installing.is_some()) {
             return; // it ended meanwhile, or has no state, or gets another one
         }
         let barred = self.drop_group(id).expect("just seen");
-        self.break_off(barred.replica());
+        self.wake_followers(barred.replica());
         self.machine.bar(id, barred.applied);
         let row = Some(barred.row(id, self.machine.descriptor(id)));
         let (replica, horizon) = (barred.id, barred.horizon());
@@ -56,8 +47,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// A restart found it so.
     pub(super) fn keep_barred(&mut self, id: GroupId, replica: ReplicaId, restored: &Restored) {
-        let horizon = match super::was_member(restored, replica) {
-            true => super::entry_id_at(restored, restored.applied),
+        let horizon = match was_member(restored, replica) {
+            true => entry_id_at(restored, restored.applied),
             false => EntryId {
                 term: restored.hard_state.term,
                 index: Index(ORDINAL_MAX),
@@ -89,7 +80,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for (group, barred) in &self.lifecycle.barred {
             let notice = removal_check(*group, barred.replica, barred.horizon);
             for host in self.machine.possible_hosts(*group, barred.replica) {
-                self.sends.notify(host, &notice);
+                self.output.sends.notify(host, &notice);
             }
         }
     }

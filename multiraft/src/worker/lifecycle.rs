@@ -46,13 +46,12 @@
 //!
 //! [`GONE_ASKS_MAX`]: crate::limits::GONE_ASKS_MAX
 
-use super::bars::Barred;
 use super::splits::HeldBack;
 use super::{Worker, touch};
 use crate::group::Group;
 use crate::limits::{DESCRIPTOR_BYTES_MAX, STATELESS_MAX, STATELESS_PATIENCE};
 use crate::machine::StateMachine;
-use crate::members::says_hello;
+use crate::members::may_be_first_contact;
 use crate::network::RaftNetwork;
 use crate::storage::{BatchId, Birth, GroupRow, RaftStorage, Tombstone};
 use crate::types::{EntryId, GroupId, HardState, Instant, Membership, NodeId, Outcome, Refusal, ReplicaId};
@@ -65,9 +64,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
     /// Alive, and without state.
-    stateless: BTreeSet<GroupId>,
+    uninitialized: BTreeSet<GroupId>,
     /// Without state, and let go of: their terms and votes, durable in the store.
     dormant: BTreeMap<GroupId, (ReplicaId, HardState)>,
+    /// The replicas whose removal is applied and that have not been destroyed yet.
+    pub(super) removed: Vec<GroupId>,
     /// Ended; their tombstones are not durable yet.
     leaving: BTreeMap<GroupId, Leaving>,
     /// They are members and do nothing: see `worker::bars`.
@@ -76,6 +77,16 @@ pub(super) struct Lifecycle {
     pub(super) barred_check_at: Instant,
     /// Found by a restart, and kept back until their parents' replays make their states.
     pub(super) held_back: BTreeMap<GroupId, HeldBack>,
+}
+
+/// A member that does nothing.
+#[derive(Debug)]
+pub(super) struct Barred {
+    pub(super) replica: ReplicaId,
+    /// An entry that is not before the one that added the replica. See `Group::horizon`.
+    pub(super) horizon: EntryId,
+    /// What the next checkpoint must say about it.
+    pub(super) row: Option<GroupRow>,
 }
 
 /// A replica whose tombstone is on its way.
@@ -88,7 +99,7 @@ struct Leaving {
 }
 
 /// A replica that ends: who it is about, and who waits to hear that it is absent.
-struct Ending {
+struct Removal {
     group: GroupId,
     lowest: ReplicaId,
     asker: Option<(NodeId, Notice)>,
@@ -120,13 +131,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         if self.lowest(group, to) > to {
-            return self.tell_absent(from, notice);
+            return self.send_absent(from, notice);
         }
         let has_state = self.groups.contains_key(&group) || self.lifecycle.barred.contains_key(&group);
         if here.is_some_and(|here| here < to) && has_state {
             // The applied membership that names `to` has no other on this node (R1, R2).
             let lowest = to;
-            return self.finish(Ending {
+            return self.destroy(Removal {
                 group,
                 lowest,
                 asker: None,
@@ -135,18 +146,18 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if here == Some(to) {
             return self.wake(group);
         }
-        self.make(group, to, descriptor);
+        self.create_uninitialized(group, to, descriptor);
     }
 
     /// A replica without state begins to exist.
-    fn make(&mut self, group: GroupId, replica: ReplicaId, descriptor: &Bytes) {
-        let is_full = self.allowance.is_short() || self.lifecycle.stateless.len() >= STATELESS_MAX;
+    fn create_uninitialized(&mut self, group: GroupId, replica: ReplicaId, descriptor: &Bytes) {
+        let is_full = self.allowance.is_short() || self.lifecycle.uninitialized.len() >= STATELESS_MAX;
         if is_full || !self.machine.may_create(group, descriptor) {
             self.counters.creations_refused += 1;
             return;
         }
         self.lifecycle.dormant.remove(&group);
-        self.batch.births.push(Birth {
+        self.output.batch.births.push(Birth {
             group,
             replica,
             membership: Membership::default(),
@@ -155,7 +166,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             split: None,
         });
         self.counters.created += 1;
-        self.open_stateless(group, replica, HardState::default());
+        self.open_uninitialized(group, replica, HardState::default());
         let made = self.groups.get_mut(&group).expect("it was just opened");
         touch(&mut self.busy, group, made).never_ran();
     }
@@ -163,11 +174,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// A replica that was let go of is spoken to again. It may have pledged itself before: it keeps silent as after a restart.
     fn wake(&mut self, group: GroupId) {
         if let Some((replica, hard_state)) = self.lifecycle.dormant.remove(&group) {
-            self.open_stateless(group, replica, hard_state);
+            self.open_uninitialized(group, replica, hard_state);
         }
     }
 
-    fn open_stateless(&mut self, group: GroupId, replica: ReplicaId, hard_state: HardState) {
+    fn open_uninitialized(&mut self, group: GroupId, replica: ReplicaId, hard_state: HardState) {
         let restored = Restored {
             hard_state,
             ..Restored::default()
@@ -175,33 +186,38 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.add_replica(group, replica, restored, 0);
         let opened = self.groups.get_mut(&group).expect("it was just opened");
         touch(&mut self.busy, group, opened).awaits_state();
-        opened.stateless = Some(self.moment.now);
-        self.lifecycle.stateless.insert(group);
+        opened.uninitialized = Some(self.moment.now);
+        self.lifecycle.uninitialized.insert(group);
     }
 
     /// What a restart found without members has no state: it waits until it is spoken to.
-    pub(super) fn lay_down(&mut self, group: GroupId, replica: ReplicaId, restored: &Restored) -> bool {
-        let is_stateless = restored.truncated == EntryId::ZERO
+    pub(super) fn restore_uninitialized(
+        &mut self,
+        group: GroupId,
+        replica: ReplicaId,
+        restored: &Restored,
+    ) -> bool {
+        let is_uninitialized = restored.truncated == EntryId::ZERO
             && restored.entries.is_empty()
             && restored.membership.nodes.is_empty();
-        if is_stateless {
+        if is_uninitialized {
             self.lifecycle
                 .dormant
                 .insert(group, (replica, restored.hard_state));
         }
-        is_stateless
+        is_uninitialized
     }
 
     /// A birth takes the place of a replica without state, if there is one of the same id: what it promised counts.
     /// The second: whether there was one.
-    pub(super) fn succeed(&mut self, birth: &mut Birth) -> (HardState, bool) {
+    pub(super) fn replace_uninitialized(&mut self, birth: &mut Birth) -> (HardState, bool) {
         let fresh = HardState {
             term: birth.base.term,
             vote: None,
         };
         let begun = birth.split.map_or(fresh, |split| split.hard_state);
-        let is_heir = self.resident(birth.group) == Some(birth.replica);
-        let promised = self.take_stateless(birth.group).filter(|_| is_heir);
+        let is_same_replica = self.resident(birth.group) == Some(birth.replica);
+        let promised = self.take_uninitialized(birth.group).filter(|_| is_same_replica);
         let hard_state = match promised {
             Some(promised) if promised.term >= begun.term => promised,
             _ => begun,
@@ -213,11 +229,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// The replica without state of this group is no more: a birth takes its place.
-    fn take_stateless(&mut self, group: GroupId) -> Option<HardState> {
+    fn take_uninitialized(&mut self, group: GroupId) -> Option<HardState> {
         if let Some((_, hard_state)) = self.lifecycle.dormant.remove(&group) {
             return Some(hard_state);
         }
-        if !self.lifecycle.stateless.remove(&group) {
+        if !self.lifecycle.uninitialized.remove(&group) {
             return None;
         }
         let dropped = self.drop_group(group).expect("those without state live here");
@@ -225,8 +241,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// Its first snapshot is installed.
-    pub(super) fn on_stated(&mut self, group: GroupId) {
-        self.lifecycle.stateless.remove(&group);
+    pub(super) fn on_initialized(&mut self, group: GroupId) {
+        self.lifecycle.uninitialized.remove(&group);
     }
 
     /// Somebody who applied it says that the replica is no member any more.
@@ -236,12 +252,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return; // whoever asks will ask again
         }
         if self.lowest(group, to) > to {
-            return self.tell_absent(from, notice);
+            return self.send_absent(from, notice);
         }
         // A lower one is told itself.
         let is_other = self.groups.get(&group).is_some_and(|found| found.id != to);
         if !is_other {
-            self.finish(Ending {
+            self.destroy(Removal {
                 group,
                 lowest: ReplicaId(to.0 + 1),
                 asker: Some((from, notice.clone())),
@@ -250,13 +266,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         // Not settled: it ends after the next checkpoint. Nobody need say it again, and a learner would ask late.
         if let Some(found) = self.groups.get_mut(&group).filter(|found| found.id == to) {
             found.is_removed = true;
-            self.removed.push(group);
+            self.lifecycle.removed.push(group);
         }
     }
 
     /// A replica that has no vote hears nobody.
     fn on_ask(&mut self, from: NodeId, notice: &Notice, last: EntryId) {
-        self.tell_gone(from, notice.group, notice.from, last);
+        self.send_gone_if_removed(from, notice.group, notice.from, last);
         let now = self.moment.now;
         let Some(found) = self.groups.get_mut(&notice.group) else {
             return;
@@ -297,26 +313,26 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             true => self.counters.misaddressed += 1,
             false => self.counters.unknown_group += 1,
         }
-        if says_hello(&envelope.message) && !self.lifecycle.leaving.contains_key(&group) {
+        if may_be_first_contact(&envelope.message) && !self.lifecycle.leaving.contains_key(&group) {
             let notice = Notice {
                 group,
                 from,
                 to,
                 saying: Saying::Gone,
             };
-            self.tell_absent(node, &notice);
+            self.send_absent(node, &notice);
         }
         false
     }
 
     /// Whoever asks for votes after its removal, as applied here, is told so (R6).
-    pub(super) fn heed_campaign(&mut self, node: NodeId, group: GroupId, envelope: &Envelope) {
+    pub(super) fn reject_removed_candidate(&mut self, node: NodeId, group: GroupId, envelope: &Envelope) {
         if let Message::PreVote { last } | Message::Vote { last, .. } = &envelope.message {
-            self.tell_gone(node, group, envelope.from, *last);
+            self.send_gone_if_removed(node, group, envelope.from, *last);
         }
     }
 
-    fn tell_gone(&mut self, node: NodeId, group: GroupId, asker: ReplicaId, last: EntryId) {
+    fn send_gone_if_removed(&mut self, node: NodeId, group: GroupId, asker: ReplicaId, last: EntryId) {
         let Some(found) = self.groups.get(&group) else {
             return;
         };
@@ -327,15 +343,15 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 to: asker,
                 saying: Saying::Gone,
             };
-            self.sends.notify(node, &notice);
+            self.output.sends.notify(node, &notice);
         }
     }
 
     /// Goes with what a replica says to members it never heard.
     pub(super) fn introduce(&mut self, id: GroupId, ready: &Ready) {
         let then_send = ready.write.as_ref().map_or(&[][..], |write| &write.then_send);
-        let is_hello = |envelope: &Envelope| says_hello(&envelope.message);
-        if !ready.messages.iter().chain(then_send).any(is_hello) {
+        let is_first_contact = |envelope: &Envelope| may_be_first_contact(&envelope.message);
+        if !ready.messages.iter().chain(then_send).any(is_first_contact) {
             return;
         }
         self.introduce_by(id, &ready.messages, true);
@@ -344,8 +360,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     fn introduce_by(&mut self, id: GroupId, messages: &[Envelope], is_durable: bool) {
         let group = self.groups.get(&id).expect("touched groups exist");
-        let strangers = group.members.unheard(messages);
-        if strangers.is_empty() {
+        let unheard = group.members.unheard(messages);
+        if unheard.is_empty() {
             return;
         }
         let from = group.id;
@@ -354,10 +370,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         let outbox = match is_durable {
-            true => &mut self.sends,
-            false => &mut self.after_fsync,
+            true => &mut self.output.sends,
+            false => &mut self.output.after_fsync,
         };
-        for (to, node) in strangers {
+        for (to, node) in unheard {
             let saying = Saying::Contact {
                 descriptor: descriptor.clone(),
             };
@@ -372,7 +388,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// What is due by the clock: leaders ask those that left, and a replica without state that nobody speaks to rests.
-    pub(super) fn tend(&mut self, id: GroupId) {
+    pub(super) fn on_timer(&mut self, id: GroupId) {
         let now = self.moment.now;
         let Some(group) = self.groups.get_mut(&id) else {
             return;
@@ -386,16 +402,16 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 to,
                 saying,
             };
-            self.sends.notify(node, &notice);
+            self.output.sends.notify(node, &notice);
         }
-        let members = group.ask_around(now);
+        let members = group.members_to_ask(now);
         if group.is_removal_check_due(now, !members.is_empty()) {
             let mut hosts = self.machine.possible_hosts(id, from);
             let known = &group.members.applied().nodes;
             hosts.retain(|host| !known.values().any(|node| node == host)); // those are asked anyway
             let notice = removal_check(id, from, group.horizon());
             for host in hosts {
-                self.sends.notify(host, &notice);
+                self.output.sends.notify(host, &notice);
             }
         }
         for (to, node) in members {
@@ -407,25 +423,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 to,
                 saying,
             };
-            self.sends.notify(node, &notice);
+            self.output.sends.notify(node, &notice);
         }
         let is_over = |heard: Instant| heard + STATELESS_PATIENCE <= now;
-        if !group.stateless.is_some_and(is_over) {
+        if !group.uninitialized.is_some_and(is_over) {
             return;
         }
         if !group.replica().is_durable() {
-            group.stateless = Some(now); // what it promised must be kept: later
+            group.uninitialized = Some(now); // what it promised must be kept: later
         } else {
             let hard_state = group.replica().status().hard_state;
             self.lifecycle.dormant.insert(id, (from, hard_state));
-            self.lifecycle.stateless.remove(&id);
+            self.lifecycle.uninitialized.remove(&id);
             self.drop_group(id);
         }
     }
 
     /// Ends those whose removal was applied in this turn, or before while a child needed them.
-    pub(super) fn bury(&mut self) {
-        let mut removed = std::mem::take(&mut self.removed);
+    pub(super) fn destroy_removed(&mut self) {
+        let mut removed = std::mem::take(&mut self.lifecycle.removed);
         removed.sort_unstable();
         removed.dedup();
         for id in removed {
@@ -433,16 +449,16 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 continue;
             };
             let lowest = ReplicaId(group.id.0 + 1);
-            self.finish(Ending {
+            self.destroy(Removal {
                 group: id,
                 lowest,
                 asker: None,
             });
             if self.groups.contains_key(&id) {
-                self.removed.push(id); // not settled: the next checkpoint wakes us
+                self.lifecycle.removed.push(id); // not settled: the next checkpoint wakes us
             }
         }
-        if !self.batch.tombstones.is_empty() {
+        if !self.output.batch.tombstones.is_empty() {
             self.submit(); // before this turn's part of a checkpoint: no row says what the tombstone takes back
         }
     }
@@ -456,7 +472,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         if !self.lifecycle.leaving.contains_key(&group) && self.lowest(group, highest) < lowest {
-            self.finish(Ending {
+            self.destroy(Removal {
                 group,
                 lowest,
                 asker: None,
@@ -465,8 +481,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// A replica below `lowest` that lives here ends, now if nobody needs it; none below it comes to live here after.
-    fn finish(&mut self, ending: Ending) {
-        let Ending { group, lowest, asker } = ending;
+    fn destroy(&mut self, removal: Removal) {
+        let Removal { group, lowest, asker } = removal;
         if !self.storage.is_settled(group) {
             return self.storage.want_checkpoint();
         }
@@ -477,11 +493,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if let Some(ended) = self.drop_group(group) {
             // A break disturbs every group that rests with this node, and a group that is over needs no other leader.
             if lowest != ReplicaId(u64::MAX) {
-                self.break_off(ended.replica());
+                self.wake_followers(ended.replica());
             }
             row = self.last_row(group, &ended);
             self.counters.removed += 1;
-            if ended.stateless.is_none() {
+            if ended.uninitialized.is_none() {
                 self.turn.gone.push(group);
             }
         }
@@ -490,16 +506,16 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.counters.removed += 1;
         }
         self.lifecycle.dormant.remove(&group);
-        self.batch.tombstones.push(Tombstone { group, lowest });
+        self.output.batch.tombstones.push(Tombstone { group, lowest });
         let batch = BatchId(self.ids.batch + 1);
         self.lifecycle.leaving.insert(group, Leaving { batch, row });
         if let Some((node, notice)) = asker {
-            self.after_fsync.notify(node, &absent(&notice, lowest));
+            self.output.after_fsync.notify(node, &absent(&notice, lowest));
         }
     }
 
     fn last_row(&self, id: GroupId, ended: &Group) -> Option<GroupRow> {
-        let is_due = ended.dirty && ended.stateless.is_none();
+        let is_due = ended.dirty && ended.uninitialized.is_none();
         is_due.then(|| ended.row(id, self.machine.descriptor(id)))
     }
 
@@ -508,22 +524,22 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let mut group = self.groups.swap_remove(&id)?;
         self.resting -= isize::from(group.is_counted_resting());
         self.busy.groups.retain(|busy| *busy != id);
-        self.dirty.retain(|dirty| *dirty != id);
-        self.lifecycle.stateless.remove(&id);
+        self.checkpoints.dirty.retain(|dirty| *dirty != id);
+        self.lifecycle.uninitialized.remove(&id);
         let refused = Outcome::Refused(Refusal::NoSuchGroup);
-        group.waiters.dismiss(&refused, &mut self.answers);
-        self.waiting_bytes -= group.waiters.released_bytes();
+        group.waiters.dismiss(&refused, &mut self.requests.answers);
+        self.requests.waiting_bytes -= group.waiters.released_bytes();
         self.shipping.cancel_all(id, group.life);
-        self.tell_of_checkpoints();
+        self.answer_checkpoint_requests();
         Some(group)
     }
 
     /// This batch is durable, and the tombstones in it.
-    pub(super) fn on_buried(&mut self, batch: BatchId) {
+    pub(super) fn on_tombstones_durable(&mut self, batch: BatchId) {
         let leaving = &mut self.lifecycle.leaving;
         let of_batch = leaving.iter().filter(|(_, leaving)| leaving.batch == batch);
-        let buried: Vec<GroupId> = of_batch.map(|(group, _)| *group).collect();
-        for group in buried {
+        let destroyed: Vec<GroupId> = of_batch.map(|(group, _)| *group).collect();
+        for group in destroyed {
             leaving.remove(&group);
             self.machine.forget(group);
         }
@@ -538,10 +554,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// The replica here is, or was, this one with a state of its own, or a later one.
-    pub(super) fn has_lived(&self, group: GroupId, replica: ReplicaId) -> bool {
+    pub(super) fn has_existed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let found = self.groups.get(&group);
         // The store puts a snapshot that was submitted in its place, so a birth after that would be the second one.
-        let is_here = found.is_some_and(|found| found.stateless.is_none() || found.installing.is_some());
+        let is_here = found.is_some_and(|found| found.uninitialized.is_none() || found.installing.is_some());
         is_here
             || self.lifecycle.barred.contains_key(&group)
             || self.lifecycle.leaving.contains_key(&group)
@@ -566,9 +582,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// Answers what was said to `notice.to`, which does not live here.
-    fn tell_absent(&mut self, node: NodeId, notice: &Notice) {
+    fn send_absent(&mut self, node: NodeId, notice: &Notice) {
         let lowest = self.lowest(notice.group, notice.to);
-        self.sends.notify(node, &absent(notice, lowest));
+        self.output.sends.notify(node, &absent(notice, lowest));
     }
 }
 

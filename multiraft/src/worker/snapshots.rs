@@ -1,23 +1,16 @@
 //! A worker's part in snapshots: raft-core's orders become streams, and what arrives is weighed, installed, answered.
 
 use super::{Worker, touch};
+use crate::group::Installing;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::shipping::Order;
-use crate::snapshot::{Address, Arrival, Offer, Reply, Sent, SnapshotEvent, SnapshotHead};
-use crate::storage::{Install, RaftStorage, StagingId};
+use crate::snapshot::{Address, Arrival, Offer, Sent, SnapshotEvent, SnapshotFailure, SnapshotHead};
+use crate::storage::{Install, RaftStorage};
 use crate::types::{GroupId, Life, NodeId};
 use raft_core::{OrderId, Replica, Snapshot, SnapshotOrder, SnapshotOutcome};
 
 const OVERLAPS: &str = "another group of this node serves some of its keys";
-
-/// A snapshot whose install is decided and not durable.
-#[derive(Debug)]
-pub(crate) struct Installing {
-    staging: StagingId,
-    head: SnapshotHead,
-    reply: Reply,
-}
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn on_snapshot(&mut self, event: SnapshotEvent) {
@@ -33,14 +26,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.shipping.ended(sent);
         match sent.outcome {
             SnapshotOutcome::Taken(_) => self.counters.snapshots_sent += 1,
-            SnapshotOutcome::Failed if sent.words.is_empty() => {}
+            SnapshotOutcome::Failed if sent.reason.is_empty() => {}
             SnapshotOutcome::Failed => {
                 self.counters.snapshots_failed += 1;
                 let applied = self.status(sent.group).map(|status| status.applied);
                 if sent.too_old.is_some_and(|held| applied > Some(held)) {
                     self.storage.want_checkpoint(); // an idle node would never take one
                 }
-                let why = (sent.group, sent.peer, sent.words.clone());
+                let why = (sent.group, sent.peer, sent.reason.clone());
                 self.turn.snapshots_failed.push(why);
             }
         }
@@ -60,13 +53,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// The answer goes to a thread that waits, or has given up.
     fn on_offered(&mut self, offer: &Offer) {
         let now = self.moment.now;
-        let weighed = self.addressee(offer.node, offer.address).and_then(|found| {
+        let checked = self.addressee(offer.node, offer.address).and_then(|found| {
             let Address { from, term, .. } = offer.address;
-            let weighed = found.offer(now, from, term, offer.snapshot);
-            weighed.map_err(|why| why.to_string())
+            let checked = found.offer(now, from, term, offer.snapshot);
+            checked.map_err(|why| why.to_string())
         });
         let group = offer.address.group;
-        let verdict = weighed.and_then(|()| match self.machine.fits(group, &offer.descriptor) {
+        let verdict = checked.and_then(|()| match self.machine.fits(group, &offer.descriptor) {
             true => Ok(offer.snapshot.index),
             false => Err(OVERLAPS.to_owned()),
         });
@@ -83,11 +76,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             reply,
         } = arrival;
         let now = self.moment.now;
-        let weighed = self.addressee(node, address).and_then(|found| {
-            let weighed = found.offer(now, address.from, address.term, head.snapshot);
-            weighed.map_err(|why| why.to_string())
+        let checked = self.addressee(node, address).and_then(|found| {
+            let checked = found.offer(now, address.from, address.term, head.snapshot);
+            checked.map_err(|why| why.to_string())
         });
-        let decided = weighed.and_then(|()| match self.machine.claim(address.group, &head.descriptor) {
+        let decided = checked.and_then(|()| match self.machine.claim(address.group, &head.descriptor) {
             true => Ok(()),
             false => Err(OVERLAPS.to_owned()),
         });
@@ -121,9 +114,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return Err("the process is stopping".to_owned());
         }
         let found = self.groups.get_mut(&group);
-        let has_state = found.as_ref().is_some_and(|found| found.stateless.is_none());
+        let has_state = found.as_ref().is_some_and(|found| found.uninitialized.is_none());
         if self.allowance.is_short() && !(has_state && self.storage.checks_snapshot_space()) {
-            return Err(crate::snapshot::SnapshotFailure::NO_SPACE.to_owned());
+            return Err(SnapshotFailure::NO_SPACE.to_owned());
         }
         let found = found.ok_or_else(|| format!("no replica of {group} lives here"))?;
         let home = found.replica().membership().nodes.get(&from);
@@ -148,7 +141,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             installing.head.snapshot, snapshot.id,
             "{id} installs another snapshot"
         );
-        self.batch.installs.push(Install {
+        self.output.batch.installs.push(Install {
             group: id,
             replica: group.id,
             life: group.life,
@@ -181,12 +174,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         } = head;
         self.machine.install(id, &descriptor, snapshot);
         let group = self.groups.get_mut(&id).expect("it is live");
-        group.on_installed(snapshot, membership, self.moment.now, &mut self.answers);
+        group.on_installed(snapshot, membership, self.moment.now, &mut self.requests.answers);
         if group.is_removed {
-            self.removed.push(id);
+            self.lifecycle.removed.push(id);
         }
-        super::mark_dirty(&mut self.dirty, id, group);
-        self.on_stated(id);
+        self.checkpoints.mark_dirty(id, group);
+        self.on_initialized(id);
         self.counters.snapshots_installed += 1;
         let _ = reply.try_send(Ok(snapshot.index));
     }
@@ -212,24 +205,6 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 id: order.id,
                 at_least: order.at_least,
             });
-        }
-    }
-
-    /// Peers on nodes to which frames were lost: their replicas here stop pipelining to them.
-    pub(super) fn heed_losses(&mut self) {
-        let now = self.moment.now;
-        for node in std::mem::take(&mut self.unreachable) {
-            for (id, group) in &mut self.groups {
-                if !group.replica().is_leader() {
-                    continue;
-                }
-                let nodes = &group.replica().membership().nodes;
-                let peers = nodes.iter().filter(|(_, home)| **home == node);
-                let peers: Vec<_> = peers.map(|(peer, _)| *peer).collect();
-                for peer in peers {
-                    touch(&mut self.busy, *id, group).unreachable(now, peer);
-                }
-            }
         }
     }
 }

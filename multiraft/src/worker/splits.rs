@@ -20,11 +20,11 @@
 //!   removal until it has applied the split.
 
 use super::{Worker, touch};
-use crate::limits::{CHILD_CAMPAIGN_INTERVAL, CHILD_CAMPAIGNS_MAX};
+use crate::group::ChildCampaigns;
 use crate::machine::{SplitChild, StateMachine};
 use crate::network::RaftNetwork;
 use crate::storage::{Birth, RaftStorage, RestoredGroup, Split};
-use crate::types::{Entry, GroupId, HardState, Instant, Payload, ReplicaId};
+use crate::types::{Entry, GroupId, HardState, Payload, ReplicaId};
 use raft_core::ReadId;
 
 /// A child whose parent's replay has not come to the split.
@@ -35,34 +35,9 @@ pub(super) struct HeldBack {
     removed_below: Option<ReplicaId>,
 }
 
-/// Campaigns for a newborn group, led by whoever leads its parent.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ChildCampaigns {
-    campaigns: u32,
-    /// When the next one is due.
-    pub(crate) next: Instant,
-}
-
-impl ChildCampaigns {
-    fn begin(now: Instant) -> ChildCampaigns {
-        ChildCampaigns {
-            campaigns: 1,
-            next: now + CHILD_CAMPAIGN_INTERVAL,
-        }
-    }
-
-    /// None: from now on election timeouts decide.
-    fn again(self, now: Instant) -> Option<ChildCampaigns> {
-        (self.campaigns < CHILD_CAMPAIGNS_MAX).then(|| ChildCampaigns {
-            campaigns: self.campaigns + 1,
-            next: now + CHILD_CAMPAIGN_INTERVAL * (1 << self.campaigns),
-        })
-    }
-}
-
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// True: a restart found this group, and it waits for its parent's replay.
-    pub(super) fn keep_back(&mut self, found: &RestoredGroup) -> bool {
+    pub(super) fn hold_back(&mut self, found: &RestoredGroup) -> bool {
         let waits = found.after.is_some();
         if waits {
             let held_back = HeldBack {
@@ -107,15 +82,15 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.machine.discard_child(group);
             }
         }
-        if !self.batch.births.is_empty() {
+        if !self.output.batch.births.is_empty() {
             self.submit();
         }
     }
 
     /// None: nothing of it is to live here, or something does or did already.
     fn birth(&self, parent: GroupId, child: SplitChild) -> Option<Birth> {
-        let elder = self.groups.get(&parent).expect("touched groups exist");
-        let here = elder.members.home()?; // also when it was removed in the same turn, by an entry after the split
+        let parent_group = self.groups.get(&parent).expect("touched groups exist");
+        let here = parent_group.members.home()?; // also when it was removed in the same turn, by an entry after the split
         let mut members = child.membership.nodes.iter();
         let (&replica, _) = members.find(|(_, node)| **node == here)?;
         let hard_state = HardState {
@@ -134,7 +109,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 hard_state,
             }),
         };
-        (!self.has_lived(birth.group, replica)).then_some(birth)
+        (!self.has_existed(birth.group, replica)).then_some(birth)
     }
 
     /// Its parent has replayed the split: what the child's log says can follow.
@@ -173,9 +148,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         // Nobody waits for this read: the round of heartbeats that it causes brings the commit index to the followers.
         self.ids.read += 1;
         let _ = touch(&mut self.busy, parent, found).read(now, ReadId(self.ids.read));
-        let newborn = self.groups.get_mut(&child).expect("it was just created");
-        newborn.campaigns = Some(ChildCampaigns::begin(now));
-        touch(&mut self.busy, child, newborn).campaign(now);
+        let created = self.groups.get_mut(&child).expect("it was just created");
+        created.campaigns = Some(ChildCampaigns::begin(now));
+        touch(&mut self.busy, child, created).campaign(now);
     }
 
     /// A campaign for a newborn group may have come too early for the others.

@@ -2,19 +2,25 @@
 
 use super::*;
 use crate::bulk::{Bulk, BulkHandle};
+use crate::event::Control;
 use crate::inbox::{InboxLimits, InboxSender, SilentBell};
 use crate::limits::{PAYLOAD_BYTES_MAX, READS_BYTES_SOFT, READS_TIME_SOFT};
 use crate::neighbours::Neighbours;
 use crate::network::{Lane, Outgoing};
 use crate::room::{Room, Space};
-use crate::storage::CompletionSink;
+use crate::storage::{Birth, Completion, CompletionSink};
 use crate::testing::{MemDisk, MemStorage, SyncMode, Tally};
-use crate::types::{AnswerSink, Term};
+use crate::types::{
+    AnswerSink, EntryId, Index, Life, Membership, NodeId, Outcome, Refusal, ReplicaId, Term, Ticket,
+};
 use crate::wire;
-use raft_core::{AppendOutcome, Message, RoleKind};
+use crate::wire::GroupMessage;
+use bytes::Bytes;
+use raft_core::{AppendOutcome, Message, ReadPolicy, RoleKind};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 mod applying;
 mod backpressure;

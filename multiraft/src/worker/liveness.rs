@@ -8,18 +8,21 @@ use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::types::{Instant, NodeId, ReplicaId};
 use raft_core::{Message, Replica};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A worker's view of its neighbours, as old as its last look.
 #[derive(Debug, Default)]
-pub(super) struct Lookout {
-    post: Option<Post>,
+pub(super) struct PeerLiveness {
+    detector: Option<Detector>,
     /// In the order of their ids.
     nodes: Vec<(NodeId, Presence)>,
+    /// The nodes to which the network reported lost frames in this turn.
+    pub(super) unreachable: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
-struct Post {
+struct Detector {
     neighbours: Arc<Neighbours>,
     /// The number of the worker.
     worker: usize,
@@ -27,15 +30,15 @@ struct Post {
     due: Instant,
 }
 
-impl Lookout {
+impl PeerLiveness {
     /// When it looks again.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.post.as_ref().map(|post| post.due)
+        self.detector.as_ref().map(|detector| detector.due)
     }
 
     /// A message that speaks of rest is passed on as such only from a node that is there: then this worker will hear of
     /// it when that node is lost.
-    pub(super) fn vouch(&self, from: NodeId, message: &mut Message) {
+    pub(super) fn filter_rest(&self, from: NodeId, message: &mut Message) {
         if let Message::Heartbeat { rest, .. } | Message::HeartbeatReply { rests: rest, .. } = message
             && *rest
         {
@@ -44,19 +47,21 @@ impl Lookout {
     }
 
     fn is_there(&self, node: NodeId) -> bool {
-        let Some(post) = &self.post else { return false };
+        let Some(detector) = &self.detector else {
+            return false;
+        };
         match self.nodes.binary_search_by_key(&node, |(node, _)| *node) {
             Ok(at) => self.nodes[at].1.is_there,
             Err(_) => {
-                post.neighbours.watch(node);
+                detector.neighbours.watch(node);
                 false
             }
         }
     }
 
     /// A leader is about to speak to its peers: it rests without those whose nodes are lost.
-    pub(super) fn tell_of_lost(&self, now: Instant, own: ReplicaId, replica: &mut Replica) {
-        if self.post.is_none() || !replica.is_leader() {
+    pub(super) fn report_lost_peers(&self, now: Instant, own: ReplicaId, replica: &mut Replica) {
+        if self.detector.is_none() || !replica.is_leader() {
             return;
         }
         for (member, node) in &replica.membership().nodes {
@@ -65,7 +70,7 @@ impl Lookout {
             }
         }
         for (lost, _) in self.nodes.iter().filter(|(_, presence)| !presence.is_there) {
-            tell(replica, now, *lost, false);
+            set_support(replica, now, *lost, false);
         }
     }
 }
@@ -74,7 +79,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Groups of this worker may rest from now on. It is worker `number` of those that share `neighbours`, and whoever
     /// delivers frames gives the beats in them to those.
     pub fn watch(&mut self, neighbours: Arc<Neighbours>, number: usize) {
-        self.lookout.post = Some(Post {
+        self.liveness.detector = Some(Detector {
             neighbours,
             worker: number,
             due: self.moment.now,
@@ -82,51 +87,74 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// Once an interval: sends the beats that are due, and tells the groups of whom it lost or found.
-    pub(super) fn look_around(&mut self) {
+    pub(super) fn check_liveness(&mut self) {
         let now = self.moment.now;
-        let Some(post) = self.lookout.post.as_mut().filter(|post| post.due <= now) else {
+        let Some(detector) = self
+            .liveness
+            .detector
+            .as_mut()
+            .filter(|detector| detector.due <= now)
+        else {
             return;
         };
-        let sight = post.neighbours.look(post.worker, now);
-        post.due = sight.due;
+        let sight = detector.neighbours.look(detector.worker, now);
+        detector.due = sight.due;
         for (to, beat) in sight.beats {
-            self.sends.beat(to, beat);
+            self.output.sends.beat(to, beat);
         }
-        let before = std::mem::replace(&mut self.lookout.nodes, sight.nodes);
-        for (node, presence) in self.lookout.nodes.clone() {
+        let before = std::mem::replace(&mut self.liveness.nodes, sight.nodes);
+        for (node, presence) in self.liveness.nodes.clone() {
             let known = before.binary_search_by_key(&node, |(node, _)| *node);
             let known = known.map_or(Presence::default(), |at| before[at].1);
             if known.losses != presence.losses {
-                self.spread(node, false);
+                self.report_presence(node, false);
             }
             if presence.is_there && known != presence {
-                self.spread(node, true);
+                self.report_presence(node, true);
+            }
+        }
+    }
+
+    /// Peers on nodes to which frames were lost: their replicas here stop pipelining to them.
+    pub(super) fn report_unreachable(&mut self) {
+        let now = self.moment.now;
+        for node in std::mem::take(&mut self.liveness.unreachable) {
+            for (id, group) in &mut self.groups {
+                if !group.replica().is_leader() {
+                    continue;
+                }
+                let nodes = &group.replica().membership().nodes;
+                let peers = nodes.iter().filter(|(_, home)| **home == node);
+                let peers: Vec<_> = peers.map(|(peer, _)| *peer).collect();
+                for peer in peers {
+                    touch(&mut self.busy, *id, group).unreachable(now, peer);
+                }
             }
         }
     }
 
     /// Every group that this concerns hears whether the node is there.
-    fn spread(&mut self, node: NodeId, is_there: bool) {
+    fn report_presence(&mut self, node: NodeId, is_there: bool) {
         let now = self.moment.now;
         for (id, group) in &mut self.groups {
             let replica = group.replica();
             let is_concerned = replica.is_resting() || replica.is_leader();
             if is_concerned && members_on(replica, node).next().is_some() {
-                tell(touch(&mut self.busy, *id, group), now, node, is_there);
+                set_support(touch(&mut self.busy, *id, group), now, node, is_there);
             }
         }
     }
 
     /// A replica ends here. If it led, as far as its followers know, they must not go on resting.
-    pub(super) fn break_off(&self, replica: &Replica) {
+    pub(super) fn wake_followers(&self, replica: &Replica) {
         let may_be_followed = replica.is_leader() || replica.leader().is_none();
-        if let Some(post) = self.lookout.post.as_ref().filter(|_| may_be_followed) {
-            post.neighbours.interrupt();
+        if let Some(detector) = self.liveness.detector.as_ref().filter(|_| may_be_followed) {
+            detector.neighbours.interrupt();
         }
     }
 }
 
-fn tell(replica: &mut Replica, now: Instant, node: NodeId, is_there: bool) {
+fn set_support(replica: &mut Replica, now: Instant, node: NodeId, is_there: bool) {
     let members: Vec<ReplicaId> = members_on(replica, node).collect();
     for peer in members {
         replica.on_support(now, peer, is_there);

@@ -1,0 +1,80 @@
+//! Handles the completions that the storage reports, and passes them to their replicas.
+
+use super::{Worker, touch};
+use crate::machine::StateMachine;
+use crate::network::RaftNetwork;
+use crate::storage::{BatchId, Completion, RaftStorage};
+use crate::types::{Entry, GroupId, Index, Life, ReplicaId};
+use raft_core::Replica;
+
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    /// Handles one completion from the storage.
+    pub(super) fn on_completion(&mut self, completion: Completion) {
+        match completion {
+            Completion::Durable {
+                batch,
+                writes,
+                then_send,
+            } => {
+                // Empty on a host, whose sink has sent them.
+                then_send
+                    .into_iter()
+                    .for_each(|outgoing| self.network.send(outgoing));
+                self.on_durable(batch, writes);
+            }
+            Completion::Installed {
+                group,
+                life,
+                is_installed,
+                ..
+            } => self.on_installed(group, life, is_installed),
+            Completion::Checkpointed { rows } => self.on_checkpointed(rows),
+            Completion::Fetched {
+                group,
+                life,
+                peer,
+                entries,
+            } => self.on_fetched(group, life, peer, entries),
+        }
+    }
+
+    fn on_durable(&mut self, batch: BatchId, writes: Vec<(GroupId, Life, raft_core::WriteId)>) {
+        let oldest = self.output.in_flight.pop_front();
+        assert_eq!(Some(batch), oldest, "batches become durable in submit order");
+        let now = self.moment.now;
+        self.busy.waiting_since = (!self.output.in_flight.is_empty()).then_some(now);
+        for (group, life, write) in writes {
+            if let Some(replica) = self.live(group, life) {
+                replica.on_durable(now, write);
+            }
+        }
+        self.on_tombstones_durable(batch);
+    }
+
+    fn on_checkpointed(&mut self, rows: Vec<(GroupId, Life, Index)>) {
+        for (group, life, index) in rows {
+            if let Some(replica) = self.live(group, life) {
+                replica.on_checkpointed(index);
+            }
+        }
+        self.answer_checkpoint_requests();
+    }
+
+    fn on_fetched(&mut self, group: GroupId, life: Life, peer: ReplicaId, entries: Vec<Entry>) {
+        let now = self.moment.now;
+        if let Some(replica) = self.live(group, life) {
+            replica.on_fetched(now, peer, entries.into());
+        }
+    }
+
+    /// The group a completion is for: not there, or another life, means that the replica is gone.
+    pub(super) fn live(&mut self, group: GroupId, life: Life) -> Option<&mut Replica> {
+        match self.groups.get_mut(&group) {
+            Some(found) if found.life == life => Some(touch(&mut self.busy, group, found)),
+            _ => {
+                self.counters.stale_completions += 1;
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Checks incoming Raft messages and passes them to their replicas.
+
+use super::{Worker, touch};
+use crate::machine::StateMachine;
+use crate::network::RaftNetwork;
+use crate::storage::RaftStorage;
+use crate::types::NodeId;
+use crate::wire::GroupMessage;
+use raft_core::Message;
+
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    pub(super) fn on_messages(&mut self, from: NodeId, messages: Vec<GroupMessage>) {
+        let now = self.moment.now;
+        for GroupMessage { group, mut envelope } in messages {
+            self.liveness.filter_rest(from, &mut envelope.message);
+            self.counters.messages_in += 1;
+            self.reject_removed_candidate(from, group, &envelope);
+            let found = match self.groups.get_mut(&group) {
+                Some(found) if found.id == envelope.to => found,
+                _ => {
+                    if !self.on_stray(from, group, &envelope) {
+                        continue;
+                    }
+                    self.groups.get_mut(&group).expect("it woke")
+                }
+            };
+            // A node speaks for the replicas that live on it. Who is not a member (yet) is raft-core's to judge.
+            let home = found.replica().node_of(envelope.from);
+            if home.is_some_and(|home| home != from) {
+                self.counters.misaddressed += 1;
+                continue;
+            }
+            if let Message::Append { entries, .. } = &mut envelope.message
+                && !entries.is_empty()
+            {
+                if found.loads.is_backlogged(found.replica()) {
+                    continue; // the leader sends the entries again
+                }
+                let (machine, most) = (&self.machine, self.options.payload_bytes_max);
+                let full = self.allowance.refusals.appends_full;
+                let taken = self
+                    .allowance
+                    .append(entries, most, |command| machine.growth(command));
+                if self.allowance.refusals.appends_full > full {
+                    self.storage.want_checkpoint(); // an idle node would never make room
+                }
+                if taken == 0 {
+                    continue;
+                }
+                *entries = entries.beginning(taken);
+            }
+            let sender = envelope.from;
+            let may_be_non_member = home.is_none() || matches!(envelope.message, Message::Append { .. });
+            if let Err(ignored) = touch(&mut self.busy, group, found).step(now, envelope) {
+                *self.counters.ignored.entry(ignored).or_default() += 1;
+            }
+            found.on_heard(sender, now);
+            // Also one that its own message removed: a leader that leaves waits for our acknowledgement.
+            if may_be_non_member && found.replica().node_of(sender).is_none() {
+                found.members.on_non_member(sender, from);
+            }
+        }
+    }
+}
