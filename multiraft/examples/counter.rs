@@ -1,6 +1,7 @@
-//! A replicated counter: three nodes in this process, with disks and network in memory. `kv/` beside this has real ones.
+//! A replicated counter on three nodes in one process, with in-memory disks and an in-memory network. The
+//! `kv` example uses real ones.
 //!
-//! Run it: `cargo run -p multiraft --example counter`
+//! Run it with `cargo run -p multiraft --example counter`.
 
 use multiraft::node::{Builder, Context, Machine};
 use multiraft::testing::{MemDisk, MemNetwork};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const GROUP: GroupId = GroupId(1);
 
-/// The state that is replicated.
+/// The replicated state.
 #[derive(Serialize, Deserialize)]
 struct Counter {
     value: i64,
@@ -42,11 +43,11 @@ async fn count() -> Result<i64, Box<dyn std::error::Error>> {
         .collect::<Result<Vec<_>, _>>()?;
 
     nodes[0].raft(GROUP).found([1, 2, 3].map(NodeId)).await?;
-    // Any node takes a write, and brings it to the leader.
+    // Any node accepts a write and forwards it to the leader.
     nodes[1].raft(GROUP).write(40).await?;
     nodes[2].raft(GROUP).write(2).await?;
 
-    // The state outlives the log, and all three nodes.
+    // The state survives log compaction and a restart of all three nodes.
     for node in &nodes {
         node.raft(GROUP).compact().await?;
     }

@@ -1,8 +1,10 @@
-//! An own network: three nodes of this process find each other over TCP and count together. It shows what a
-//! `RaftNetwork` owes, no more: frames arrive whole, unchanged and in order, or not at all, and `send` never waits.
-//! Nobody is authenticated and nothing is encrypted: a real network proves who is at the other end.
+//! An example of a custom network, over which three nodes in one process replicate a counter by TCP.
 //!
-//! Run it: `cargo run -p multiraft --example own_network`
+//! It implements only what `RaftNetwork` requires. Frames arrive whole, unchanged and in order, or not at
+//! all, and `send` never blocks. There is no authentication or encryption. A real network must authenticate
+//! its peers.
+//!
+//! Run it with `cargo run -p multiraft --example own_network`.
 
 use bytes::Bytes;
 use multiraft::host::{Failure, Host, Intake, Raft, WorkerParts};
@@ -22,17 +24,20 @@ use std::thread;
 const GROUP: GroupId = GroupId(1);
 const NODES: u64 = 3;
 
-/// Frames that wait for one peer; more are dropped, and Raft sends again what mattered.
+/// The maximum number of frames queued for one peer. Further frames are dropped, and Raft resends what is
+/// still needed.
 const QUEUE_FRAMES_MAX: usize = 256;
 
-/// Takes a frame and the node it came from. False: the sender speaks another language.
+/// A callback that receives a frame and its sender. It returns `false` if the frame cannot be decoded.
 type Receive = Arc<dyn Fn(NodeId, Bytes) -> bool + Send + Sync>;
 
-/// Hears that frames of entries to this node were lost.
+/// A callback that reports that frames with entries for the given node were dropped.
 type Lost = Arc<dyn Fn(NodeId) + Send + Sync>;
 
-/// One node's ways to the others: a queue and a thread each. Both lanes share the queue, so control frames stand
-/// behind entries; a network for production gives them a stream of their own.
+/// One node's outgoing links, with a queue and a thread for each peer.
+///
+/// Both lanes share the queue, so control frames wait behind entries. A production network should give them
+/// their own stream.
 struct TcpLinks {
     queues: BTreeMap<NodeId, SyncSender<Frame>>,
     lost: Lost,
@@ -57,15 +62,16 @@ impl TcpLinks {
 impl RaftNetwork for TcpLinks {
     fn send(&self, outgoing: Outgoing) {
         let Some(queue) = self.queues.get(&outgoing.to) else {
-            return; // nobody of that name: the frame vanishes, as the contract allows
+            return; // unknown node: the contract allows dropping the frame
         };
         if queue.try_send(outgoing.frame).is_err() && outgoing.lane == Lane::Entries {
-            (self.lost)(outgoing.to); // the leader then asks before it sends more
+            (self.lost)(outgoing.to); // the leader then probes before it sends more
         }
     }
 }
 
-/// Sends what is queued, until the node is gone. A frame that meets a broken connection is lost; the next one dials.
+/// Sends queued frames to `peer` until the queue is dropped. If the connection fails, that frame is lost and
+/// the next one reconnects.
 fn send_all(node: NodeId, peer: SocketAddr, frames: &Receiver<Frame>) {
     let mut link = None;
     for frame in frames {
@@ -76,7 +82,7 @@ fn send_all(node: NodeId, peer: SocketAddr, frames: &Receiver<Frame>) {
     }
 }
 
-/// A connection begins with the caller's number.
+/// Connects to `peer` and sends this node's ID, with which every connection begins.
 fn dial(node: NodeId, peer: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(peer)?;
     stream.set_nodelay(true)?;
@@ -84,14 +90,14 @@ fn dial(node: NodeId, peer: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A frame is its length and its bytes.
+/// Writes one frame as its length followed by its bytes.
 fn send_one(stream: &mut TcpStream, frame: &Frame) -> io::Result<()> {
     let length = u32::try_from(frame.len()).expect("frames are bounded");
     stream.write_all(&length.to_le_bytes())?;
     frame.chunks.iter().try_for_each(|chunk| stream.write_all(chunk))
 }
 
-/// Accepts connections for as long as the process lives, a thread for each.
+/// Accepts connections in the background until the process exits, and spawns a thread for each.
 fn listen(listener: TcpListener, receive: Receive) {
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -101,13 +107,13 @@ fn listen(listener: TcpListener, receive: Receive) {
     });
 }
 
-/// Reads frames until the connection breaks, or says what no node of this build says.
+/// Reads frames until the connection fails or the peer sends invalid data.
 fn receive_all(mut stream: TcpStream, receive: &Receive) -> io::Result<()> {
     let from = NodeId(u64::from_le_bytes(read_array(&mut stream)?));
     loop {
         let length = u32::from_le_bytes(read_array(&mut stream)?) as usize;
         if length > FRAME_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into()); // before anything is allocated for it
+            return Err(io::ErrorKind::InvalidData.into()); // before allocating the buffer
         }
         let mut frame = vec![0; length];
         stream.read_exact(&mut frame)?;
@@ -123,7 +129,7 @@ fn read_array<const N: usize>(stream: &mut TcpStream) -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// Each node's listener, bound before anybody dials, and where the others find it.
+/// Binds a listener for each node before any node dials. Returns the listeners and their addresses.
 fn listeners() -> io::Result<(Vec<TcpListener>, BTreeMap<NodeId, SocketAddr>)> {
     let listeners: Vec<TcpListener> = (0..NODES)
         .map(|_| TcpListener::bind(("127.0.0.1", 0)))
@@ -136,7 +142,7 @@ fn listeners() -> io::Result<(Vec<TcpListener>, BTreeMap<NodeId, SocketAddr>)> {
     Ok((listeners, addresses))
 }
 
-/// One node: an intake that the listener fills, and a host whose worker sends by the links.
+/// Starts one node. Its listener delivers frames to the intake, and its worker sends through `TcpLinks`.
 fn start(node: NodeId, listener: TcpListener, peers: &BTreeMap<NodeId, SocketAddr>) -> Host {
     let intake = Intake::new(1, InboxLimits::default());
     let way_in = intake.clone();
@@ -169,7 +175,7 @@ fn start(node: NodeId, listener: TcpListener, peers: &BTreeMap<NodeId, SocketAdd
     Host::start(intake, links, vec![parts], &options, Arc::new(()))
 }
 
-/// Writes through whoever leads, until the write is answered.
+/// Makes the first node the leader, adds 1 to the counter 42 times, and returns the sum.
 async fn count(rafts: &[Raft]) -> Result<u64, Failure> {
     rafts[0].campaign();
     let mut metrics = rafts[0].metrics();
@@ -206,7 +212,7 @@ fn main() {
 
 #[cfg(test)]
 mod tests {
-    //! The example as a program, and its network in the suite that every network must pass.
+    //! Runs the example, and runs the network conformance suite against its TCP network.
 
     use super::*;
     use multiraft::bulk::BulkSink;
@@ -214,7 +220,7 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
     use std::time::Duration;
 
-    /// How long nothing may come before the suite takes a link for silent.
+    /// The time for which the harness waits for a frame before it concludes that no more will arrive.
     const SILENCE: Duration = Duration::from_secs(2);
 
     struct Pair {

@@ -1,11 +1,13 @@
-//! An own storage: a journal, one text file per node. Three nodes of this process count on their journals, stop, start
-//! again from the files, and count on. It shows what a `RaftStorage` owes: batches become durable whole and in order,
-//! nothing is acknowledged before its fsync, and a restart finds what was acknowledged.
+//! An example of a custom storage, which keeps a journal in one text file per node.
 //!
-//! What is left out: checkpoints, and with them truncation and snapshots. The state is made from the whole log at every
-//! start. `store-redb` of this workspace is a storage with all of it.
+//! Three nodes in one process replicate a counter, stop, restart from their files and continue. The example
+//! shows what `RaftStorage` requires. Batches become durable atomically and in order, nothing is acknowledged
+//! before its fsync, and a restart restores everything that was acknowledged.
 //!
-//! Run it: `cargo run -p multiraft --example own_storage FOLDER`
+//! It omits checkpoints, and therefore log truncation and snapshots. The state is rebuilt from the whole log
+//! at every start. `store-redb` in this workspace is a complete storage.
+//!
+//! Run it with `cargo run -p multiraft --example own_storage FOLDER`.
 
 use bytes::Bytes;
 use multiraft::host::{Failure, Host, Intake, Raft, WorkerParts};
@@ -27,14 +29,16 @@ use std::thread::{self, JoinHandle};
 const GROUP: GroupId = GroupId(1);
 const NODES: u64 = 3;
 
-/// What the journal says: the groups, as a restart would find them, and whose replicas may not come back.
+/// The contents of the journal in memory: the groups as a restart would restore them, and the lowest replica
+/// ID that each tombstone allows.
 #[derive(Default)]
 struct Contents {
     groups: BTreeMap<GroupId, RestoredGroup>,
     lowest: BTreeMap<GroupId, ReplicaId>,
 }
 
-/// One worker's handle. A thread of its own writes: the worker goes on with the next turn meanwhile.
+/// One worker's storage. A separate thread writes the journal, so that the worker can continue with its next
+/// turn.
 struct JournalStorage {
     jobs: Option<Sender<Job>>,
     contents: Arc<Mutex<Contents>>,
@@ -47,7 +51,7 @@ enum Job {
 }
 
 impl JournalStorage {
-    /// Opens the journal, or begins one. Completions go to `sink`.
+    /// Opens or creates the journal at `path`. Completions are reported to `sink`.
     fn open(path: &Path, sink: Arc<dyn CompletionSink>) -> io::Result<JournalStorage> {
         let (file, contents) = recover(path)?;
         let contents = Arc::new(Mutex::new(contents));
@@ -64,7 +68,7 @@ impl JournalStorage {
         })
     }
 
-    /// What a restart finds.
+    /// Returns the groups as a restart would restore them.
     fn restored(&self) -> Vec<RestoredGroup> {
         lock(&self.contents).groups.values().cloned().collect()
     }
@@ -75,7 +79,7 @@ impl JournalStorage {
     }
 }
 
-/// Everything that was submitted is written before the file is closed.
+/// Waits until all submitted batches are written before the file is closed.
 impl Drop for JournalStorage {
     fn drop(&mut self) {
         self.jobs = None;
@@ -94,7 +98,7 @@ impl RaftStorage for JournalStorage {
         self.hand_over(Job::Fetch(request));
     }
 
-    /// Nothing is ever checkpointed here, so no log is ever superfluous.
+    /// Does nothing, because without checkpoints the whole log is always needed.
     fn truncate(&mut self, _group: GroupId, _index: Index) {}
 
     fn cut_wanted(&mut self) -> Option<CutId> {
@@ -105,7 +109,8 @@ impl RaftStorage for JournalStorage {
         unreachable!("no checkpoint was wanted");
     }
 
-    /// A full disk ends the process. A storage that knows its room says so here, and requests are refused in time.
+    /// Reports unlimited capacity, so a full disk aborts the process. A storage that knows its free space
+    /// should report it here, so that requests are refused in time.
     fn room(&self) -> Room {
         Room::UNBOUNDED
     }
@@ -129,7 +134,7 @@ fn lock(contents: &Mutex<Contents>) -> MutexGuard<'_, Contents> {
         .expect("nothing panics while it holds the contents")
 }
 
-/// The writing end.
+/// The state of the thread that writes the journal.
 struct Journal {
     file: File,
     contents: Arc<Mutex<Contents>>,
@@ -147,7 +152,8 @@ impl Journal {
         }
     }
 
-    /// There is no way to report a failed write, and after a failed fsync nobody knows what the disk holds.
+    /// Appends `batch` to the journal and syncs it. Aborts on an error, because the trait cannot report a
+    /// failed write and the disk's content is unknown after a failed fsync.
     fn write(&mut self, batch: LogBatch) -> Completion {
         let record = record_of(&batch);
         let written = self
@@ -196,7 +202,8 @@ fn command_bytes(entry: &Entry) -> usize {
     }
 }
 
-// The file: records of lines, each record followed by its checksum on a line.
+// The file is a sequence of records. Each record consists of text lines, followed by a line with its
+// checksum.
 
 fn record_of(batch: &LogBatch) -> String {
     assert!(
@@ -262,7 +269,8 @@ fn seal(record: &str) -> String {
     format!("{record}end {:08x}\n", crc32fast::hash(record.as_bytes()))
 }
 
-/// Reads the journal up to the first record that is not whole: it was never acknowledged, and is cut off.
+/// Replays the journal up to the first incomplete record. That record was never acknowledged, so the file is
+/// truncated there.
 fn recover(path: &Path) -> io::Result<(File, Contents)> {
     let mut options = OpenOptions::new();
     let mut file = options.read(true).append(true).create(true).open(path)?;
@@ -288,7 +296,7 @@ fn recover(path: &Path) -> io::Result<(File, Contents)> {
 }
 
 impl Contents {
-    /// None: this is no record.
+    /// Applies one record to the contents. Returns `None` if the record is malformed.
     fn replay(&mut self, record: &str) -> Option<()> {
         record.lines().try_for_each(|line| self.replay_line(line))
     }
@@ -316,7 +324,7 @@ impl Contents {
             }
             "entry" => {
                 let entry = entry(&mut words)?;
-                found.entries.retain(|old| old.id.index < entry.id.index); // it replaces what stood there
+                found.entries.retain(|old| old.id.index < entry.id.index); // drops the overwritten suffix
                 found.entries.push(entry);
             }
             "commit" => found.commit = found.commit.max(Index(number(words.next()?)?)),
@@ -368,7 +376,8 @@ fn number(word: &str) -> Option<u64> {
     word.parse().ok()
 }
 
-/// `replica@node:roles`, with commas: v a voter, o an outgoing voter, l a learner.
+/// Formats a membership as a comma-separated list of `replica@node:roles`. The roles are `v` for voter, `o`
+/// for outgoing voter and `l` for learner.
 fn members_text(membership: &Membership) -> String {
     let member = |(replica, node): (&ReplicaId, &NodeId)| {
         let sets = [
@@ -413,9 +422,10 @@ fn unhex(text: &str) -> Option<Bytes> {
     text.as_bytes().chunks(2).map(digits).collect()
 }
 
-// The program.
+// The rest of this file is the program that uses the storage.
 
-/// One node: its journal under the folder, a link, and one worker. It is born if the journal knows nothing.
+/// Starts one node with one worker and its journal in `folder`. Creates the group's replica if the journal is
+/// empty.
 fn start(folder: &Path, network: &MemNetwork, node: u64) -> io::Result<Host> {
     let intake = Intake::new(1, InboxLimits::default());
     let link = Arc::new(network.link(NodeId(node)));
@@ -462,7 +472,7 @@ async fn count(rafts: &[Raft]) -> Result<u64, Failure> {
     Ok(Tally::number(&rafts[0].read(Bytes::new()).await?))
 }
 
-/// Starts three nodes, counts 21 further, stops them. What they counted to.
+/// Starts three nodes, adds 21 to the counter and stops them. Returns the counter's value.
 fn run(folder: &Path) -> io::Result<u64> {
     let network = MemNetwork::new();
     let hosts: Vec<Host> = (1..=NODES)
@@ -485,7 +495,7 @@ fn main() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    //! What was acknowledged is found again; what was torn is not.
+    //! Tests that acknowledged writes survive a restart, and that torn records are discarded.
 
     use super::*;
 

@@ -1,7 +1,10 @@
-//! How fast the core is with nothing around it: three nodes in this process, one worker each, a disk without latency.
-//! One writer means one write outstanding; n writers mean n. CPU is that of the whole process, all three nodes.
+//! Benchmarks multiraft without I/O, on three nodes in one process with one worker each and an in-memory
+//! disk.
 //!
-//! Run it: `cargo run --release -p multiraft --example pace [writes-per-run]`
+//! Each writer keeps one write in flight. CPU time is that of the whole process, so it includes all three
+//! nodes.
+//!
+//! Run it with `cargo run --release -p multiraft --example pace [writes-per-run]`.
 
 use bytes::Bytes;
 use multiraft::host::{Host, Intake, Observer, WorkerParts};
@@ -16,7 +19,7 @@ use std::time::Duration;
 
 const NODES: u64 = 3;
 
-/// Keeps the last counters and who leads.
+/// An observer that counts the elections won and keeps recent worker counters.
 #[derive(Default)]
 struct Seen {
     led: AtomicU64,
@@ -66,13 +69,15 @@ fn start(network: &MemNetwork, node: u64, groups: u64, seen: Arc<Seen>) -> Host 
         seed: node,
         ..WorkerOptions::default()
     };
-    // On a crowded machine a worker may not run for a while: that must not end a leadership here.
+    // Use long election timeouts, so that a worker that is descheduled on a busy machine does not lose
+    // leadership.
     options.replica.election_timeout_min = Duration::from_secs(5);
     options.replica.election_timeout_max = Duration::from_secs(10);
     Host::start(intake, link, vec![parts], &options, seen)
 }
 
-/// Writers that propose again as soon as they are answered, on the worker's own thread: no cost but the core's.
+/// Writers that propose their next command as soon as the last one is answered. They run on the worker's
+/// thread, so they add no thread switches to the measurement.
 struct Writers {
     intake: Intake,
     groups: u64,
@@ -109,7 +114,7 @@ impl AnswerSink for Writers {
     }
 }
 
-/// CPU time of this process, in clock ticks of 10 ms, from /proc.
+/// Returns the CPU time of this process from /proc, with a resolution of 10 ms.
 fn cpu() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<&str> = stat
@@ -127,7 +132,7 @@ fn cpu() -> Duration {
     Duration::from_millis(10 * (ticks(11) + ticks(12)))
 }
 
-/// Writes per second, and microseconds of CPU per write.
+/// Runs one benchmark, and returns the writes per second and the microseconds of CPU time per write.
 #[expect(clippy::disallowed_methods, reason = "it measures")]
 fn run(writers: u64, groups: u64, writes: u64, bytes: usize) -> (f64, f64) {
     let network = MemNetwork::new();

@@ -1,6 +1,9 @@
-//! Measures two transports on loopback in one process: frames and bytes per second on a lane, round trips of
-//! calls, and round trips of frames while a bulk stream runs beside them. Prints one line per figure; CPU is that of
-//! both ends together. `cargo run --release -p transport-quic --example speed [-- bulk]`
+//! Benchmarks two transports that run in one process and are connected over loopback.
+//!
+//! It measures frames and bytes per second on a lane, the latency of calls, and the latency of frames during
+//! a bulk stream. It prints one line per result. CPU time is the sum of both transports.
+//!
+//! Run it with `cargo run --release -p transport-quic --example speed [-- bulk]`.
 
 use bytes::Bytes;
 use multiraft::{
@@ -20,7 +23,7 @@ use transport_quic::{
 
 const RUN: Duration = Duration::from_secs(3);
 
-/// Bytes of the bulk stream, and rates at which it runs.
+/// The size of the bulk stream in bytes. It is sent once at each of the `BULK_RATES`.
 const BULK_BYTES: usize = 1 << 30;
 const BULK_RATES: [u64; 2] = [100_000_000, 300_000_000];
 
@@ -28,7 +31,8 @@ const BULK_RATES: [u64; 2] = [100_000_000, 300_000_000];
 struct Sink {
     frames: AtomicU64,
     bytes: AtomicU64,
-    /// The way back for frames that are to be answered, or the way on for answers.
+    /// The transport through which received frames are echoed, if set. The other side forwards the echoes to
+    /// `answers`.
     back: OnceLock<Weak<Transport>>,
     answers: OnceLock<mpsc::Sender<Bytes>>,
 }
@@ -70,7 +74,7 @@ impl BulkSink for Sink {
     }
 }
 
-/// Counts what arrives.
+/// A bulk receiver that only counts the bytes it receives.
 struct Counting(usize);
 
 impl BulkReceiver for Counting {
@@ -84,7 +88,7 @@ impl BulkReceiver for Counting {
     }
 }
 
-/// So many zeros.
+/// A bulk source that produces `left` zero bytes.
 struct Zeros {
     left: usize,
     piece: Bytes,
@@ -103,7 +107,7 @@ impl BulkSource for Zeros {
     }
 }
 
-/// Both nodes' credentials under one CA.
+/// Creates a CA and returns credentials for nodes 1 and 2.
 fn credentials() -> Result<[Credentials; 2], Box<dyn Error>> {
     let cluster = ClusterId([1; 16]);
     let mut params = CertificateParams::new(vec![format!("cluster-{cluster}")])?;
@@ -154,12 +158,12 @@ fn start(credentials: Credentials, sink: &Arc<Sink>, bulk: u64) -> Result<Arc<Tr
         gate: Arc::new(transport_quic::OpenGate),
     };
     let transport = Transport::start(config, runtime.handle(), sinks)?;
-    // It serves until the process ends.
+    // Leak the runtime, so that it keeps running until the process exits.
     std::mem::forget(runtime);
     Ok(transport)
 }
 
-/// CPU seconds this process has used.
+/// Returns the CPU time that this process has used, in seconds.
 fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after_name = stat.rsplit(')').next().unwrap_or_default();
@@ -172,7 +176,8 @@ fn cpu_seconds() -> f64 {
     ticks / 100.0
 }
 
-/// Sends frames of `size` in bursts of `burst` as fast as the lane takes them.
+/// Sends frames of `size` bytes in bursts of `burst` as fast as the lane accepts them, and prints the
+/// throughput.
 fn frames(one: &Transport, sink: &Sink, size: usize, burst: usize) {
     let payload = Bytes::from(vec![7; size]);
     let (frames, bytes) = (
@@ -210,7 +215,7 @@ fn frames(one: &Transport, sink: &Sink, size: usize, burst: usize) {
     );
 }
 
-/// Keeps `outstanding` calls of 100 bytes open.
+/// Keeps `outstanding` calls of 100 bytes in flight, and prints their throughput and latency.
 fn calls(one: &Arc<Transport>, outstanding: usize) {
     let payload = Bytes::from(vec![7; 100]);
     let (sender, answers) = mpsc::channel();
@@ -230,7 +235,7 @@ fn calls(one: &Arc<Transport>, outstanding: usize) {
         ask(&sender);
     }
     let (seconds, cpu) = (begun.elapsed().as_secs_f64(), cpu_seconds() - cpu);
-    // The last ones are still under way.
+    // Wait for the calls that are still in flight.
     let _ = answers.iter().take(outstanding).count();
     times.sort_unstable();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize];
@@ -243,7 +248,8 @@ fn calls(one: &Arc<Transport>, outstanding: usize) {
     );
 }
 
-/// Round trips of 100-byte frames, one every millisecond, until told to stop or for a while.
+/// Sends one 100-byte frame per millisecond while `goes_on` returns `true`, and returns the sorted round-trip
+/// times.
 fn round_trips(
     one: &Transport,
     answers: &mpsc::Receiver<Bytes>,
@@ -263,7 +269,8 @@ fn round_trips(
             break;
         }
         times.push(begun.elapsed());
-        std::thread::sleep(Duration::from_millis(1).saturating_sub(begun.elapsed())); // pace: one a millisecond
+        // pace: one per millisecond
+        std::thread::sleep(Duration::from_millis(1).saturating_sub(begun.elapsed()));
     }
     times.sort_unstable();
     times
@@ -282,7 +289,8 @@ fn print_round_trips(what: &str, times: &[Duration]) {
     );
 }
 
-/// Small frames alone, beside a bulk stream, and alone again, in one run.
+/// Measures the latency of small frames before, during and after a bulk stream that is limited to `rate`
+/// bytes per second.
 fn bulk(rate: u64) -> Result<(), Box<dyn Error>> {
     let [first, second] = credentials()?;
     let (near, far) = (Arc::new(Sink::default()), Arc::new(Sink::default()));

@@ -1,5 +1,8 @@
-//! Takes connections: bounds them before they are authenticated, then tells nodes from clients by ALPN and
-//! certificate, hears a node's hello, serves a client's requests.
+//! Accepts incoming QUIC connections from nodes and clients.
+//!
+//! The number and duration of handshakes are limited, because the remote side is not authenticated yet. After
+//! the TLS handshake, the ALPN protocol and the certificate distinguish nodes from clients. A node must then
+//! send a hello message (`hello.rs`), while a client can send requests immediately.
 
 use crate::bulk;
 use crate::calls;
@@ -29,18 +32,18 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Why a connection was not taken.
+/// The reason why an incoming connection was not accepted.
 #[derive(Debug, Error)]
 enum Refused {
     #[error("{}", describe(.0))]
     Connection(#[from] ConnectionError),
-    #[error("no handshake and hello within {HANDSHAKE_TIMEOUT:?}")]
+    #[error("the handshake did not complete within {HANDSHAKE_TIMEOUT:?}")]
     Timeout,
-    #[error("the certificate of {0} is not one for nodes")]
+    #[error("the certificate of {0} is not a node certificate")]
     NotANode(CertifiedName),
     #[error("the certificate {0}")]
     Identity(#[from] crate::identity::IdentityError),
-    #[error("neither protocol of ours was agreed on")]
+    #[error("no supported ALPN protocol was negotiated")]
     Protocol,
     #[error("node {0} is not a member known to node {1}")]
     NotAMember(u64, u64),
@@ -48,14 +51,15 @@ enum Refused {
     Hello(#[from] HelloError),
     #[error("{0}")]
     Declined(#[from] Declined),
-    #[error("a bulk stream of a process of node {0} that is not linked")]
+    #[error("bulk stream refused: this process of node {0} has no link")]
     NotLinked(u64),
     #[error("too many clients are connected")]
     TooManyClients,
 }
 
 impl Refused {
-    /// Who refused, and why; None when nobody did: the caller left, or a link is up already.
+    /// Returns which side refused the connection, and why. Returns `None` if it was not a refusal, for
+    /// example because the remote side disconnected or another link is already up.
     fn refusal(&self) -> Option<(By, Refusal)> {
         let refusal = match self {
             Refused::Connection(error) => return refusal::refusal(error),
@@ -80,7 +84,7 @@ impl Refused {
     }
 }
 
-/// Runs until the endpoint ends.
+/// Accepts connections until the endpoint closes, and spawns a task for each.
 pub(crate) async fn accept_all(shared: Arc<Shared>) {
     let (refused, refusals) = mpsc::channel(HANDSHAKES_MAX);
     tokio::spawn(log_refusals(refusals));
@@ -92,7 +96,7 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
         };
         let under_way = HANDSHAKES_MAX - shared.handshakes.available_permits();
         if under_way > HANDSHAKES_UNVALIDATED_MAX && incoming.may_retry() {
-            // Cannot fail: it was just asked whether it may.
+            // This cannot fail, because `may_retry` just returned `true`.
             let _ = incoming.retry();
             continue;
         }
@@ -109,7 +113,8 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
                     if let Some((by, refusal)) = why.refusal() {
                         shared.refusals.count(by, refusal);
                     }
-                    // Full: so many were refused at once that one more line says nothing.
+                    // If the channel is full, many refusals are already waiting to be logged, so skip this
+                    // one.
                     let _ = refused.try_send((address, why));
                 }
             }
@@ -118,7 +123,9 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
     shared.endpoint_ended();
 }
 
-/// Whether nodes that are not known have called for a while. One that has just joined calls before all have heard of it.
+/// Records a connection attempt by an unknown node, and returns `true` if such attempts have continued for
+/// `SETTLING`. A short burst is normal, because a new node connects before all members know that it joined.
+/// `calls` holds the times of the first and the latest attempt.
 fn goes_on(calls: &mut Option<[Instant; 2]>, now: Instant) -> bool {
     let recent = calls.filter(|[_, last]| now.duration_since(*last) < BACKOFF_MAX * 8);
     let first = recent.map_or(now, |[first, _]| first);
@@ -126,14 +133,15 @@ fn goes_on(calls: &mut Option<[Instant; 2]>, now: Instant) -> bool {
     now.duration_since(first) >= SETTLING
 }
 
-/// Anybody can make us refuse, so nobody may fill the log with it.
+/// Logs refused connections, with at most one warning per `STRANGER_LOG_INTERVAL`. The limit is needed
+/// because any remote host can cause a refusal and could otherwise flood the log.
 async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, Refused)>) {
     let mut last: Option<Instant> = None;
     let mut silent = 0_u64;
     let mut strangers = None;
     while let Some((address, why)) = refusals.recv().await {
         let Some((_, reason)) = why.refusal() else {
-            tracing::debug!(%address, %why, "connection not taken");
+            tracing::debug!(%address, %why, "connection not accepted");
             continue;
         };
         if reason == Refusal::NotAMember && !goes_on(&mut strangers, Instant::now()) {
@@ -158,7 +166,8 @@ enum Taken {
 
 async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<Taken, Refused> {
     let begun = Instant::now();
-    // Asked before the handshake: a certificate that changes meanwhile makes the link look older, never newer.
+    // Read the certificate version before the handshake. If the certificate is renewed in between, the link
+    // is then recorded with an older version than it uses, never with a newer one.
     let (_, credentials) = shared.dialing();
     let connection = timeout(HANDSHAKE_TIMEOUT, incoming.accept()?)
         .await
@@ -168,7 +177,7 @@ async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<Taken, Refused
         .await
         .unwrap_or(Err(Refused::Timeout));
     taken.map_err(|refused| {
-        // What the other side said when it closed counts more than what we noticed of it.
+        // Prefer the remote side's close reason to the local error that the close caused.
         if let Some(closed @ ConnectionError::ApplicationClosed(_)) = connection.close_reason() {
             return closed.into();
         }
@@ -214,7 +223,7 @@ async fn welcome_node(
     twins::look_where_known(shared, &peer, &theirs, at).await;
     twins::admit(shared, &peer, &theirs, at).await?;
     if let Some(given_up) = connection.close_reason() {
-        return Err(given_up.into()); // or it would take the place of one that lives
+        return Err(given_up.into()); // a closed connection must not replace a live link
     }
     let greeted = Greeted {
         connection: connection.clone(),
@@ -224,15 +233,16 @@ async fn welcome_node(
         credentials,
     };
     let link = peer.adopt(shared, greeted)?;
-    // From here on the link is the peer's: an answer that cannot be sent shows as its loss.
+    // The link is now installed in `peer`. If the response cannot be sent, that is handled as a lost link.
     let ours = Hello::new(&shared.us, id, theirs.purpose);
     if let Err(error) = hello::say(&ours, Stream::new(send)).await {
-        tracing::debug!(peer = id.0, %error, "the hello could not be answered");
+        tracing::debug!(peer = id.0, %error, "cannot send the hello response");
     }
     Ok(Taken::Node(peer, link))
 }
 
-/// Only the process that is linked, and was admitted then, may send in bulk.
+/// Accepts a connection for a bulk stream and responds to its hello. Only the process that holds the current
+/// link may send bulk streams, because that process has already been admitted.
 async fn welcome_bulk(
     shared: &Shared,
     connection: &Connection,
@@ -266,7 +276,7 @@ fn alpn(connection: &Connection) -> Option<Vec<u8>> {
         .protocol
 }
 
-/// Serves a client until it leaves or breaks the protocol.
+/// Serves a client's requests until it disconnects or violates the protocol.
 async fn serve_client(shared: Arc<Shared>, connection: Connection, name: CertifiedName) {
     let Ok(_room) = shared.clients.clone().try_acquire_owned() else {
         shared.refusals.count(By::Us, Refusal::Busy);
@@ -282,12 +292,13 @@ async fn serve_client(shared: Arc<Shared>, connection: Connection, name: Certifi
     if let Err(violation) = serve_streams(&shared, &connection, &client).await {
         shared.violations.fetch_add(1, Ordering::Relaxed);
         let (name, address) = (&client.name, client.address);
-        tracing::warn!(%name, %address, reason = %violation, "client broke the protocol");
+        tracing::warn!(%name, %address, reason = %violation, "client violated the protocol");
         connection.close(Code::Protocol.into(), violation.as_bytes());
     }
 }
 
-/// Ok when the client left, an error when it broke the protocol.
+/// Serves each stream that a client opens. Returns `Ok` when the client disconnects, and an error if it
+/// violates the protocol.
 async fn serve_streams(
     shared: &Arc<Shared>,
     connection: &Connection,
@@ -305,7 +316,7 @@ async fn serve_streams(
                 });
             }
             stream = connection.accept_uni() => match stream {
-                Ok(_) => return Err("clients open no unidirectional streams".to_owned()),
+                Ok(_) => return Err("clients must not open unidirectional streams".to_owned()),
                 Err(_) => return Ok(()),
             },
             Some(ended) = streams.join_next() => {

@@ -1,17 +1,20 @@
-//! A token bucket: how fast bulk streams may send. All bulk streams of a node share one, so that snapshots leave room for the
-//! rest on a link that they could fill. Priorities would not do: they order only what this node has not sent yet.
+//! A token bucket that limits the sending rate of bulk streams.
+//!
+//! All bulk streams of a node share one bucket, so that snapshots leave bandwidth for other traffic on a
+//! network link that they could saturate. Stream priorities would not be enough, because they only order data
+//! that this node has not sent yet.
 
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Lets bytes pass at a rate.
+/// A token bucket that limits throughput to a number of bytes per second.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     bytes_per_second: u64,
-    /// How far behind its rate the bucket may catch up.
+    /// The maximum unused time that the bucket can save up and spend in a burst.
     burst: Duration,
-    /// When everything let through so far would have been sent at the rate.
+    /// The time at which all bytes reserved so far would have been sent at the configured rate.
     paid_until: Mutex<Instant>,
 }
 
@@ -24,13 +27,13 @@ impl Bucket {
         }
     }
 
-    /// Waits until so many bytes may pass. First come, first served.
+    /// Waits until `bytes` bytes may be sent. Callers are served in order of arrival.
     pub(crate) async fn take(&self, bytes: usize) {
         let turn = self.reserve(bytes, Instant::now());
         sleep_until(turn).await;
     }
 
-    /// When so many bytes may pass, which counts them as passed.
+    /// Reserves `bytes` bytes of the rate, and returns the time at which they may be sent.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let nanos = (bytes as u128 * 1_000_000_000).div_ceil(u128::from(self.bytes_per_second));
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
@@ -53,7 +56,7 @@ mod tests {
         let bucket = Bucket::new(1_000_000, 5 * MS);
         let begun = Instant::now() + MS;
         assert!(bucket.reserve(10_000, begun) <= begun, "the first goes at once");
-        // Ten milliseconds' worth is paid from the start on.
+        // The first reservation used 10 ms of the rate, so the next one must wait.
         assert!(bucket.reserve(1_000, begun) >= begun + 4 * MS);
         let late = begun + 1000 * MS;
         assert_eq!(
@@ -70,7 +73,7 @@ mod tests {
         let mut now = begun;
         let mut bytes = 0_u64;
         while now < begun + 2000 * MS {
-            // A sleeper that always oversleeps.
+            // Simulate a timer that always fires half a millisecond late.
             now = bucket.reserve(65_536, now).max(now) + MS / 2;
             bytes += 65_536;
         }

@@ -1,26 +1,31 @@
-//! Bulk streams: each on a connection of its own, at the pace of the node's token bucket, so that the lanes of the link neither
-//! wait behind it nor lack room to send. What the bytes are is not known here.
+//! Sends and receives bulk streams, which carry large transfers such as snapshots.
 //!
-//! The connection is closed when the stream ends: dialing costs a millisecond, and nothing idles between two transfers. A stream
-//! that breaks is begun again, not resumed: its bytes come from a frozen state, which can be read again.
+//! Each stream has its own connection and is rate-limited by the node's token bucket. As a result, the lanes
+//! of the link neither queue behind a transfer nor run out of send window. This module does not interpret the
+//! bytes.
 //!
-//! # The bytes
+//! The connection is closed when the stream ends, because connecting costs only a millisecond and no idle
+//! connection remains between transfers. A broken stream is restarted from the beginning, not resumed. That
+//! is possible because its bytes come from a frozen state that can be read again.
 //!
-//! The sender dials and says a hello with the purpose *bulk*, which only the process that is linked may; then it opens one
-//! bidirectional stream. After the stream's header, messages (u32 BE length, body):
+//! # Wire format
+//!
+//! The sender connects and sends a hello with the purpose *bulk*. Only the process that holds the current
+//! link may do so. The sender then opens one bidirectional stream. The stream header is followed by messages,
+//! each a u32 BE length and a body:
 //!
 //! ```text
-//! sender      header         the application's, as it is
+//! sender      header         the application's header, unchanged
 //!             0 piece        any number of times
-//!             1 u64 u32      the end: bytes of all pieces, their CRC-32
-//! receiver    kind answer    once: 0 taken, 1 refused, 2 too many streams; then the sender closes
+//!             1 u64 u32      trailer: total bytes of all pieces, their CRC-32
+//! receiver    kind answer    once: 0 accepted, 1 refused, 2 too many streams; then the sender closes
 //! ```
 //!
-//! A refusal may come at any time. A stream that is reset, ends early or does not match its trailer is forgotten by the receiver.
-//! The answer comes back on the stream itself, so that both belong together without a number.
+//! The receiver can refuse the stream at any time. It discards a stream that is reset, ends early or does not
+//! match its trailer. The response is sent on the same stream, so it needs no request ID.
 //!
-//! Most refusals follow the header or the first piece, and the application retries them. To waste little of a slow link, the sender
-//! waits for two round trips after the first piece, and pauses after a refusal.
+//! Most refusals follow the header or the first piece, and the application retries them. To waste little of a
+//! slow link, the sender waits for two round trips after the first piece, and pauses after a refusal.
 
 use crate::bucket::Bucket;
 use crate::dial::{self, DialError};
@@ -50,10 +55,10 @@ const END: u8 = 1;
 const TAKEN: u8 = 0;
 const REFUSED: u8 = 1;
 const BUSY: u8 = 2;
-/// The kind of a message, before its content.
+/// The size in bytes of the tag that precedes the content of a message.
 const KIND: usize = 1;
 
-/// What all bulk streams of a node share.
+/// The rate limit, concurrency limits and counters that all bulk streams of a node share.
 pub(crate) struct BulkRoom {
     bucket: Bucket,
     out: Arc<Semaphore>,
@@ -62,16 +67,16 @@ pub(crate) struct BulkRoom {
     received_bytes: AtomicU64,
 }
 
-/// Figures of a node's bulk streams.
+/// Statistics of a node's bulk streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BulkStats {
-    /// Streams being sent now.
+    /// The number of bulk streams currently being sent.
     pub sending: u64,
-    /// Streams being received now.
+    /// The number of bulk streams currently being received.
     pub receiving: u64,
-    /// Bytes of pieces handed to connections since the start.
+    /// The payload bytes written to bulk connections since the transport started.
     pub sent_bytes: u64,
-    /// Bytes of pieces received since the start.
+    /// The payload bytes received on bulk streams since the transport started.
     pub received_bytes: u64,
 }
 
@@ -96,7 +101,7 @@ impl BulkRoom {
     }
 }
 
-/// Why a stream did not end with an answer.
+/// The reason why a bulk stream failed before the receiver responded.
 #[derive(Debug, Error)]
 enum Broken {
     #[error("{0}")]
@@ -111,13 +116,13 @@ enum Broken {
     Connection(#[from] quinn::ConnectionError),
     #[error("no progress for {BULK_STALL_TIMEOUT:?}")]
     Stalled,
-    #[error("no answer for {BULK_ANSWER_TIMEOUT:?}")]
+    #[error("no response within {BULK_ANSWER_TIMEOUT:?}")]
     NoAnswer,
-    #[error("the peer broke the protocol")]
+    #[error("the peer violated the protocol")]
     Garbled,
 }
 
-/// Starts sending a stream. Returns at once.
+/// Starts sending a bulk stream in the background, and returns a handle that can cancel it.
 pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: Bulk) -> BulkHandle {
     let Some(peer) = shared.peer(bulk.to).filter(|peer| peer.link().is_some()) else {
         return refuse_bulk(bulk, "no link is up");
@@ -134,7 +139,7 @@ pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: 
         let _room = room;
         let (pieces, outcome) = pull(bulk.source);
         let ended = run(&shared, &peer, bulk.header, pieces, cancelled).await;
-        // The source's thread waits for it, unless the runtime is gone.
+        // The source's thread is waiting for the outcome, unless the runtime has shut down.
         let _ = outcome.send(ended);
     });
     BulkHandle::new(move || {
@@ -142,14 +147,15 @@ pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: 
     })
 }
 
-/// What a source gives.
+/// The result of reading the next piece from a `BulkSource`.
 enum Pulled {
     Piece(Bytes),
     End,
     Failed(String),
 }
 
-/// Pulls pieces on a thread that may block, a few ahead, and tells the source how it ended.
+/// Reads pieces from `source` on a blocking thread, up to `BULK_PIECES_AHEAD` in advance. Returns a channel
+/// that yields the pieces, and a channel through which the caller reports the outcome to the source.
 fn pull(mut source: Box<dyn BulkSource>) -> (mpsc::Receiver<Pulled>, oneshot::Sender<BulkOutcome>) {
     let (pieces, pulled) = mpsc::channel(BULK_PIECES_AHEAD);
     let (outcome, ended) = oneshot::channel();
@@ -157,7 +163,7 @@ fn pull(mut source: Box<dyn BulkSource>) -> (mpsc::Receiver<Pulled>, oneshot::Se
         loop {
             let next = match source.next() {
                 Ok(Some(piece)) if piece.is_empty() || piece.len() > BULK_PIECE_BYTES_MAX => {
-                    Pulled::Failed(format!("a piece of {} bytes is out of bounds", piece.len()))
+                    Pulled::Failed(format!("invalid piece size: {} bytes", piece.len()))
                 }
                 Ok(Some(piece)) => Pulled::Piece(piece),
                 Ok(None) => Pulled::End,
@@ -183,14 +189,14 @@ async fn run(
 ) -> BulkOutcome {
     let cancelled = async {
         if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
-            // The handle is gone, and nobody can cancel any more.
+            // The handle was dropped, so the transfer can never be cancelled.
             std::future::pending::<()>().await;
         }
     };
     tokio::select! {
         ended = transfer(shared, peer, header, pieces) => ended,
         () = cancelled => BulkOutcome::Cancelled("cancelled by the sender".to_owned()),
-        () = peer.removed() => BulkOutcome::Cancelled("the node is no member any more".to_owned()),
+        () = peer.removed() => BulkOutcome::Cancelled("the node is no longer a member".to_owned()),
     }
 }
 
@@ -203,8 +209,9 @@ async fn transfer(
     let connection = match connect(shared, peer).await {
         Ok(greeted) => greeted.connection,
         Err(error) => {
-            // There is a link, so this is no want of room, and not what others log.
-            tracing::warn!(peer = peer.id.0, address = peer.address(), reason = %error, "no connection for a bulk stream");
+            // Warn here, because the link to the peer is up. The failure is not caused by a concurrency
+            // limit, and no other task logs it.
+            tracing::warn!(peer = peer.id.0, address = peer.address(), reason = %error, "cannot connect to send a bulk stream");
             return BulkOutcome::NotSent(error.to_string());
         }
     };
@@ -217,7 +224,9 @@ async fn transfer(
     outcome.unwrap_or_else(|broken| BulkOutcome::Lost(broken.to_string()))
 }
 
-/// A node that has moved is linked, for it dials. Until its new address is known here, it is found where it dialed from.
+/// Opens a bulk connection to `peer` at its known address. If that fails and the peer dialed the current
+/// link, tries the address that it dialed from. This reaches a node that has moved before its new address is
+/// known here.
 async fn connect(shared: &Shared, peer: &Peer) -> Result<Greeted, DialError> {
     let known = dial::connect(shared, peer, Purpose::Bulk, 0).await;
     let (Err(_), Some(link)) = (&known, peer.link().filter(|link| link.dialer == peer.id)) else {
@@ -242,7 +251,7 @@ async fn talk(
     match write_pieces(shared, connection, &mut stream, &mut pieces).await {
         Ok(Written::All) => stream.finish(),
         Ok(Written::Cancelled(why)) => return Ok(BulkOutcome::Cancelled(why)),
-        // A receiver that wants no more stops the stream, after its answer.
+        // A receiver that refuses the transfer sends its response and then stops the stream.
         Err(Broken::Write(quinn::WriteError::Stopped(_))) => {}
         Err(broken) => return Err(broken),
     }
@@ -277,7 +286,7 @@ async fn write_pieces(
             }
             Some(Pulled::End) => break,
             Some(Pulled::Failed(why)) => return Ok(Written::Cancelled(why)),
-            None => return Ok(Written::Cancelled("the source is gone".to_owned())),
+            None => return Ok(Written::Cancelled("the source of the stream stopped".to_owned())),
         }
     }
     let mut end = BytesMut::new();
@@ -290,7 +299,8 @@ async fn write_pieces(
     Ok(Written::All)
 }
 
-/// Small writes at the bucket's pace, so that the one thread of the network is never busy with bulk for long.
+/// Writes one piece in small parts at the token bucket's rate, so that bulk data never occupies the single
+/// network thread for long.
 async fn write_piece(
     shared: &Shared,
     stream: &mut Stream,
@@ -324,7 +334,7 @@ async fn read_answer(stream: RecvStream) -> Result<BulkOutcome, Broken> {
     }
 }
 
-/// Serves a bulk connection until its stream is answered, or its peer is no member any more.
+/// Serves an incoming bulk connection until the response to its stream is sent or the peer is removed.
 pub(crate) async fn serve(shared: Arc<Shared>, peer: Arc<Peer>, connection: Connection) {
     let served = tokio::select! {
         served = receive(&shared, &peer, &connection) => served,
@@ -333,10 +343,10 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: Arc<Peer>, connection: Conn
     let peer = peer.id.0;
     match served {
         Ok(()) => {
-            // The sender closes when it has read the answer.
+            // The sender closes the connection after it has read the response.
             let _ = timeout(BULK_GOODBYE_TIMEOUT, connection.closed()).await;
         }
-        Err(reason) => tracing::warn!(peer, %reason, "a bulk stream did not reach its end"),
+        Err(reason) => tracing::warn!(peer, %reason, "an incoming bulk stream was interrupted"),
     }
     connection.close(Code::Done.into(), b"the bulk stream has ended");
 }
@@ -363,13 +373,14 @@ async fn receive(shared: &Shared, peer: &Peer, connection: &Connection) -> Resul
     }
 }
 
-/// What a receiver is given.
+/// An item passed to the thread that runs a `BulkReceiver`.
 enum Arrived {
     Piece(Bytes),
     End,
 }
 
-/// Reads until the end or until the receiver refuses. An error: it did not get that far, and the receiver is dropped.
+/// Passes pieces to `receiver` until the trailer arrives or the receiver refuses, and returns the response
+/// for the sender. The outer error means that the stream broke first, in which case the receiver is dropped.
 async fn read_pieces(
     shared: &Shared,
     reader: &mut FrameReader,
@@ -399,7 +410,7 @@ async fn read_pieces(
             }
         };
         let last = matches!(arrived, Arrived::End);
-        // The receiver is gone when it has refused.
+        // Sending fails if the receiver has refused the stream, because its thread has then exited.
         if pieces.send(arrived).await.is_err() || last {
             break;
         }
@@ -408,7 +419,7 @@ async fn read_pieces(
     Ok(ended)
 }
 
-/// Runs a receiver on a thread that may block.
+/// Runs `receiver` on a blocking thread. Returns the channel that feeds it and a handle for its result.
 fn hand_over(
     mut receiver: Box<dyn BulkReceiver>,
 ) -> (mpsc::Sender<Arrived>, JoinHandle<Result<Bytes, String>>) {
@@ -420,7 +431,7 @@ fn hand_over(
                 Arrived::End => return receiver.finish(),
             }
         }
-        Err("the stream did not reach its end".to_owned())
+        Err("the stream was interrupted".to_owned())
     });
     (pieces, receiving)
 }

@@ -1,30 +1,31 @@
-//! Numbered requests and their replies on one long-lived stream, in both roles: the node that calls and the
-//! node that answers. What a payload means is not known here.
+//! Implements calls, which are numbered requests and replies that share one long-lived stream.
 //!
-//! # The bytes
+//! This module contains both the calling and the serving side. It does not interpret payloads.
 //!
-//! The caller opens a bidirectional stream. Both directions carry messages, nothing else:
+//! # Wire format
+//!
+//! The caller opens a bidirectional stream. Both directions carry only messages of this form:
 //!
 //! ```text
-//! u32 BE  length of what follows in this message: 8 + payload, at most 8 + CALL_BYTES_MAX
-//! u64 BE  number, chosen by the caller; the reply to a request repeats it
+//! u32 BE  length of the rest of this message: 8 + payload, at most 8 + CALL_BYTES_MAX
+//! u64 BE  request number, chosen by the caller and repeated in the reply
 //! bytes   payload
 //! ```
 //!
-//! Replies come in any order. A reply with an empty payload means that the server dropped the request:
-//! whether it had an effect is unknown. A caller must not reuse a number while it is unanswered. A length
-//! outside the limits ends the connection ([`Code::Protocol`](crate::Code)). When a stream or connection
-//! ends, the outcome of every unanswered request is unknown.
+//! Replies can arrive in any order. A reply with an empty payload means that the server dropped the request,
+//! and that its outcome is unknown. A caller must not reuse a number while that request is in flight. A
+//! length outside the limits closes the connection with [`Code::Protocol`](crate::Code). When a stream or
+//! connection ends, the outcome of every unanswered request is unknown.
 //!
-//! **Clients** (ALPN `flotilla/1`) open such streams as they are: no header, no hello; up to 8 per
-//! connection, all alike. They prove themselves with a certificate `client-<name>` (or `node-<id>`) and
-//! demand the server name `flotilla-node`, which every node certificate carries. A client opens no
-//! unidirectional streams.
+//! **Clients** (ALPN `flotilla/1`) send neither a stream header nor a hello. They can open up to 8 equivalent
+//! streams per connection. A client authenticates with a certificate for `client-<name>` (or `node-<id>`),
+//! and verifies the server name `flotilla-node`, which every node certificate contains. A client must not
+//! open unidirectional streams.
 //!
-//! **Nodes** (ALPN `flotilla-peer/1`) put the two bytes of a stream header before the first message
-//! (`hello.rs`).
+//! **Nodes** (ALPN `flotilla-peer/1`) send a two-byte stream header before the first message (`hello.rs`).
 //!
-//! Many messages travel in one write; a reader must not expect message and packet borders to agree.
+//! One write can contain many messages, so a reader must not expect message boundaries to match packet
+//! boundaries.
 
 use crate::framing::{FrameError, FrameReader, Stream};
 use crate::limits::{
@@ -38,43 +39,43 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use thiserror::Error;
 use tokio::sync::{Notify, oneshot};
 
-/// The number of a question that only asks whether the other side is there. Requests are counted from 1.
+/// The request number reserved for liveness probes. Ordinary requests are numbered from 1.
 const PROBE: u64 = 0;
-/// Bytes of a number.
+/// The size of a request number, in bytes.
 const NUMBER: usize = 8;
-/// The longest and shortest message.
+/// The allowed lengths of a message, in bytes.
 const LENGTHS: std::ops::RangeInclusive<usize> = NUMBER..=NUMBER + CALL_BYTES_MAX;
 
-/// Why a call has no reply.
+/// The reason why a call failed without a reply.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum CallError {
-    /// It never left this node: it may be sent elsewhere.
+    /// The request never left this node, so it is safe to retry, also on another node.
     #[error("not sent: {0}")]
     NotSent(NotSent),
-    /// It left, and no answer will come: it may or may not have had an effect.
-    #[error("the link was lost before the answer")]
+    /// The request was sent, but no reply will arrive. It may or may not have taken effect.
+    #[error("the link was lost before the reply arrived")]
     LinkLost,
 }
 
-/// Why a call never left this node.
+/// The reason why a request was not sent.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum NotSent {
-    /// The node is unknown, or no link to it is up.
+    /// The destination node is unknown, or no link to it is up.
     #[error("no link is up")]
     NoLink,
-    /// Too many calls to the node, or too many bytes of them, are unanswered.
-    #[error("too many calls are waiting")]
+    /// The calls in flight to the destination have reached [`CALLS_MAX`] or [`CALLS_BYTES_MAX`].
+    #[error("too many requests are in flight")]
     Full,
-    /// Longer than [`CALL_BYTES_MAX`].
+    /// The payload is longer than [`CALL_BYTES_MAX`].
     #[error("the payload is too long")]
     TooLong,
 }
 
-/// Takes the outcome of a call. Runs on a network thread, or on the caller's when the call is not sent: must
-/// not block and must not call the transport while holding a lock of its own.
+/// A callback that receives the outcome of a call. It runs on a network thread, or on the caller's thread if
+/// the call is not sent. It must not block, and must not call the transport while it holds a lock of its own.
 pub(crate) type Done = Box<dyn FnOnce(Result<Bytes, CallError>) + Send>;
 
-/// A call that was taken, or `done` and why it was not.
+/// The result of queueing a call. A rejected call returns its callback together with the reason.
 pub(crate) type Admitted = Result<(), (Done, NotSent)>;
 
 struct Call {
@@ -88,7 +89,7 @@ struct Sent {
     done: Done,
 }
 
-/// The calls of one link: what waits to be written and what waits for its reply.
+/// The outgoing calls of one link, both those waiting to be written and those waiting for a reply.
 pub(crate) struct CallQueue {
     state: Mutex<CallState>,
     wake: Notify,
@@ -97,11 +98,12 @@ pub(crate) struct CallQueue {
 struct CallState {
     open: bool,
     next: u64,
-    /// Payload bytes of `unsent` and `sent`.
+    /// The total payload bytes of the calls in `unsent` and `sent`.
     bytes: usize,
     unsent: VecDeque<Call>,
     sent: HashMap<u64, Sent>,
-    /// Who waits for a sign of life, and whether it was asked for.
+    /// The tasks that wait for the reply to a liveness probe. `probed` is `false` while a probe still has to
+    /// be written.
     probes: Vec<oneshot::Sender<()>>,
     probed: bool,
 }
@@ -123,7 +125,8 @@ impl CallQueue {
         }
     }
 
-    /// Queues a call, or gives `done` back with the reason. Gives everything back when no call is taken any more.
+    /// Queues a call. If a limit is exceeded, the inner error returns `done` with the reason. If the queue is
+    /// closed, the outer error returns both arguments, so that the caller can try another link.
     pub(crate) fn push(&self, payload: Bytes, done: Done) -> Result<Admitted, (Bytes, Done)> {
         let mut state = self.lock();
         if !state.open {
@@ -148,7 +151,7 @@ impl CallQueue {
         Ok(Ok(()))
     }
 
-    /// Returns when the other side has answered something that was asked from now on; never when the link ends first.
+    /// Sends a liveness probe and waits for the peer's reply. Never returns if the link closes first.
     pub(crate) async fn probe(&self) {
         let (teller, told) = oneshot::channel();
         {
@@ -162,24 +165,24 @@ impl CallQueue {
         }
     }
 
-    /// Takes nothing more; what waits is written and answered.
+    /// Stops accepting new calls. Calls that are already queued are still written and answered.
     pub(crate) fn finish(&self) {
         self.lock().open = false;
         self.wake.notify_one();
     }
 
-    /// Whether it takes nothing more.
+    /// Returns `true` if the queue has stopped accepting new calls.
     pub(crate) fn is_finished(&self) -> bool {
         !self.lock().open
     }
 
-    /// Unanswered calls and their bytes.
+    /// Returns the number of unanswered calls and their total payload bytes.
     pub(crate) fn waiting(&self) -> (usize, usize) {
         let state = self.lock();
         (state.unsent.len() + state.sent.len(), state.bytes)
     }
 
-    /// Fails everything that waits. Nothing can be queued afterwards.
+    /// Closes the queue and fails all unanswered calls.
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.open = false;
@@ -199,7 +202,7 @@ impl CallQueue {
     fn complete(&self, number: u64, payload: Bytes) {
         let mut state = self.lock();
         if number == PROBE {
-            // Whoever asked may have stopped waiting.
+            // Ignore send errors, because the task that requested the probe may have stopped waiting.
             for probe in state.probes.drain(..) {
                 let _ = probe.send(());
             }
@@ -223,7 +226,7 @@ impl CallQueue {
 }
 
 impl Outbound for CallQueue {
-    /// Moves what fits into one write from unsent to sent.
+    /// Adds calls to `batch`, up to the size of one write, and moves them from `unsent` to `sent`.
     fn take(&self, batch: &mut Vec<Message>) -> More {
         let mut state = self.lock();
         if !std::mem::replace(&mut state.probed, true) {
@@ -250,7 +253,8 @@ impl Outbound for CallQueue {
 }
 
 impl Drop for CallQueue {
-    /// Even a transport that dies with its runtime answers every call.
+    /// Fails the remaining calls, so that every callback runs even if the transport is dropped with its
+    /// runtime.
     fn drop(&mut self) {
         self.close();
     }
@@ -268,7 +272,7 @@ impl CallState {
     }
 }
 
-/// Reads replies until the stream ends.
+/// Reads replies and completes the matching calls in `queue` until the stream ends.
 pub(crate) async fn read_replies(queue: &CallQueue, stream: RecvStream) -> Result<(), FrameError> {
     let mut reader = FrameReader::new(stream, LENGTHS);
     while let Some((number, payload)) = next_message(&mut reader).await? {
@@ -282,8 +286,10 @@ async fn next_message(reader: &mut FrameReader) -> Result<Option<(u64, Bytes)>, 
     Ok(message.map(|mut message| (message.get_u64(), message)))
 }
 
-/// The way back to whoever asked. Answer it once, from any thread, whenever the answer is known. Dropping it
-/// unanswered tells the caller that the outcome is unknown.
+/// A handle for sending the reply to one request.
+///
+/// The reply can be sent at any time and from any thread. If the handle is dropped without a reply, the
+/// caller is notified that the outcome is unknown.
 pub struct Reply {
     queue: Arc<ReplyQueue>,
     number: u64,
@@ -291,13 +297,15 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Whether the other side only wants to know that this one is there.
+    /// Returns `true` if the request is only a liveness probe.
     pub(crate) fn is_to_probe(&self) -> bool {
         self.number == PROBE
     }
 
-    /// Sends the answer. An empty one, or one longer than [`CALL_BYTES_MAX`], tells the caller that the
-    /// outcome is unknown. Never blocks; does nothing when the caller is gone.
+    /// Sends the reply without blocking. Does nothing if the caller has disconnected.
+    ///
+    /// If `payload` is empty or longer than [`CALL_BYTES_MAX`], the caller is notified that the outcome is
+    /// unknown.
     pub fn send(mut self, payload: Bytes) {
         self.answered = true;
         let payload = if payload.len() > CALL_BYTES_MAX {
@@ -323,22 +331,23 @@ impl std::fmt::Debug for Reply {
     }
 }
 
-/// The replies of one stream.
+/// The queue of replies waiting to be written to one stream.
 struct ReplyQueue {
     state: Mutex<ReplyState>,
-    /// Tells the writer that there is something to write.
+    /// Wakes the writer when a reply is queued.
     wake: Notify,
-    /// Tells the reader that there is room for more requests.
+    /// Wakes the reader when there is capacity for more requests.
     room: Notify,
 }
 
 struct ReplyState {
     open: bool,
-    /// No more requests will come; what was asked is still answered.
+    /// Whether the caller has finished sending requests. Requests that were already received are still
+    /// answered.
     finished: bool,
-    /// Requests delivered whose replies are not written.
+    /// The number of delivered requests whose replies have not been written yet.
     requests: usize,
-    /// Bytes of the replies not written.
+    /// The total payload bytes of the queued replies.
     bytes: usize,
     pending: VecDeque<(u64, Bytes)>,
 }
@@ -373,7 +382,7 @@ impl ReplyQueue {
         }
     }
 
-    /// Counts a request in; waits while too many are unanswered.
+    /// Reserves a slot for the next request. Waits while too many requests or reply bytes are outstanding.
     async fn admit(&self) {
         loop {
             {
@@ -387,7 +396,8 @@ impl ReplyQueue {
         }
     }
 
-    /// The slot admitted last stays unused: the caller asks no more.
+    /// Records that the caller has finished sending requests, and releases the slot reserved for the next
+    /// one.
     fn finish(&self) {
         let mut state = self.lock();
         state.finished = true;
@@ -396,7 +406,7 @@ impl ReplyQueue {
         self.wake.notify_one();
     }
 
-    /// Forgets what is pending and takes nothing more: the caller is gone.
+    /// Discards the queued replies and ignores later ones. Called when the stream has ended.
     fn close(&self) {
         let mut state = self.lock();
         state.open = false;
@@ -437,7 +447,7 @@ impl Outbound for ReplyQueue {
     }
 }
 
-/// Closes the queue whatever way its stream ends, so that late replies are not kept.
+/// A guard that closes the reply queue however its stream ends, so that late replies do not accumulate.
 struct Closing(Arc<ReplyQueue>);
 
 impl Drop for Closing {
@@ -446,7 +456,8 @@ impl Drop for Closing {
     }
 }
 
-/// Answers one stream of requests until it ends: each goes to `deliver` with the way back.
+/// Serves one stream of requests until it ends. Passes each request to `deliver` together with its `Reply`
+/// handle.
 pub(crate) async fn serve(
     stream: (Stream, RecvStream),
     deliver: impl FnMut(Bytes, Reply),

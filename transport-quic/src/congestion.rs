@@ -18,7 +18,8 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Builds the controllers of another factory, with the adjustments.
+/// A factory that wraps another factory's congestion controllers to apply the floor, ceiling and silence
+/// allowance.
 pub(crate) struct Bounded<F>(pub(crate) Arc<F>);
 
 impl<F: ControllerFactory> ControllerFactory for Bounded<F> {
@@ -29,16 +30,17 @@ impl<F: ControllerFactory> ControllerFactory for Bounded<F> {
     }
 }
 
-/// The limits of a window, in bytes.
+/// The lower and upper limits of a congestion window, in bytes.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
     floor: u64,
     ceiling: u64,
     /// The ceiling doubles only below this value, which is half of what it was at the last loss.
     doubles_below: u64,
-    /// When `doubles_below` was last set. Losses of packets that were sent before then do not change it again.
+    /// The time at which `doubles_below` was last set. Losses of packets sent before this time do not change
+    /// it again.
     lost: Option<Instant>,
-    /// When the last acknowledgement arrived.
+    /// The time at which the last acknowledgement arrived.
     acknowledged: Instant,
 }
 
@@ -78,7 +80,7 @@ impl Bounds {
         }
     }
 
-    /// Records that `bytes` were found lost at `now`. The last of them left at `sent`.
+    /// Records that the loss of `bytes` bytes was detected at `now`. The last lost packet was sent at `sent`.
     fn on_loss(&mut self, now: Instant, sent: Instant, bytes: u64) {
         if self.lost.is_none_or(|lost| sent > lost) {
             (self.doubles_below, self.lost) = (self.ceiling / 2, Some(now));
@@ -91,7 +93,7 @@ impl Bounds {
         self.ceiling = self.ceiling.saturating_sub(2 * bytes).max(FLOOR_MIN);
     }
 
-    /// Returns the window at `now`, if the inner controller allows `wanted`.
+    /// Returns the congestion window at `now`, given that the inner controller allows `wanted` bytes.
     fn window(&self, now: Instant, wanted: u64) -> u64 {
         // A side that only receives gets no acknowledgements either, so the allowance needs a limit.
         let silence = now

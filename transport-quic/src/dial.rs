@@ -1,8 +1,11 @@
-//! Keeps one peer linked: dials, says hello, waits, dials again. The node with the lower id dials; the other does too when no
-//! link came about in a while.
+//! Establishes and maintains the link to one peer.
 //!
-//! A link that lives is dialed anew from time to time, and when a certificate of either side changes. The side that dialed it
-//! does so; the other one asks it to. So the two never do it at once, and need no rule for which of two new links stays.
+//! A task per peer dials, exchanges hello messages, waits until the link is lost, and dials again. Normally
+//! the node with the lower ID dials. The other node also dials if no link is up after `DIAL_GRACE`.
+//!
+//! A live link is replaced periodically, and whenever the certificate of either side changes. Only the node
+//! that dialed the link dials its replacement, and the other node sends it a request to do so. The two nodes
+//! therefore never renew a link at the same time, and need no rule to choose between two replacements.
 
 use crate::hello::{self, Heard, Hello, HelloError, Purpose, StreamKind};
 use crate::limits::{
@@ -24,7 +27,7 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
-/// Runs until the transport stops or the peer is removed.
+/// Keeps a link to `peer` up until the transport stops or the peer is removed.
 pub(crate) async fn keep_linked(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut stopped = shared.stop.subscribe();
     tokio::select! {
@@ -42,7 +45,7 @@ async fn dial_forever(shared: &Arc<Shared>, peer: &Arc<Peer>) {
         if let Some(link) = peer.link() {
             away = Away::default();
             tokio::select! {
-                biased; // one that was replaced is ending, too
+                biased; // a replaced link is also ending, so check for replacement first
                 () = peer.left(&link) => {}
                 () = renewal_due(shared, peer, &link) => renew(shared, peer, &link).await,
             }
@@ -56,7 +59,7 @@ async fn dial_forever(shared: &Arc<Shared>, peer: &Arc<Peer>) {
         let patience = backoff.next() + if theirs { DIAL_GRACE } else { Duration::ZERO };
         tokio::select! {
             waited = timeout(patience, peer.up()) => if waited.is_ok() { continue },
-            // Why the last attempt failed may be over.
+            // Retry immediately, because the new certificates may fix the cause of the last failure.
             _ = dialing.changed() => backoff = Backoff::default(),
         }
         if *peer.watch().borrow() == LinkState::Awaited {
@@ -70,7 +73,8 @@ async fn dial_forever(shared: &Arc<Shared>, peer: &Arc<Peer>) {
     }
 }
 
-/// Returns when the link should be dialed anew: for its age, for new certificates, or because the peer asks.
+/// Waits until `link` should be renewed because it is old, this node has new certificates, or the peer
+/// requested it.
 async fn renewal_due(shared: &Shared, peer: &Peer, link: &Link) {
     let old = shared
         .options
@@ -78,46 +82,48 @@ async fn renewal_due(shared: &Shared, peer: &Peer, link: &Link) {
         .mul_f64(0.9 + 0.2 * fraction(peer.id.0));
     let mut dialing = shared.dialing.subscribe();
     let renewed = async {
-        // The sender lives as long as `shared`.
+        // This cannot fail, because the channel's sender lives as long as `shared`.
         let _ = dialing
             .wait_for(|dialing| dialing.version > link.credentials)
             .await;
-        // pace: a node's links are not all renewed at once.
+        // pace: staggers the renewals of this node's links.
         sleep(REDIAL_STAGGER.saturating_mul(shared.position(peer.id))).await;
     };
     tokio::select! {
         // pace: the age at which a link is renewed.
         () = sleep(old.saturating_sub(link.age())), if link.dialer == shared.us.node => {}
         () = peer.redial_asked.notified(), if link.dialer == shared.us.node => {}
-        // The other side took an earlier dial of ours for a newer one, which we had given up: it has no link, and this one ends.
+        // The link is closing because the peer mistook an earlier, abandoned dial of this node for a newer
+        // link. The peer now has no link, so dial again.
         () = link.ending(), if link.dialer == shared.us.node => {}
         () = renewed => {}
     }
 }
 
-/// Dials a successor of a living link, or asks the peer to when it dialed this one. The old link stays until the new
-/// one is up, and when it does not come up.
+/// Dials a replacement for a live link, or asks the peer to do so if the peer dialed it. The old link remains
+/// in use until the new one is up, and is kept if the attempt fails.
 async fn renew(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let asked = if link.dialer == shared.us.node {
         dial(shared, peer, 0)
             .await
-            .map(|()| tracing::info!(peer = peer.id.0, "the link is dialed anew"))
+            .map(|()| tracing::info!(peer = peer.id.0, "link renewed"))
     } else {
         link.ask_for_redial().await.map_err(DialError::from)
     };
     if let Err(reason) = asked {
-        tracing::warn!(peer = peer.id.0, %reason, "the link could not be dialed anew; the old one stays");
+        tracing::warn!(peer = peer.id.0, %reason, "cannot renew the link; keeping the old one");
     }
-    // Nothing to do with the outcome: what is still due shows next time.
+    // Ignore the timeout. If the link still needs renewal, the next iteration detects that.
     let _ = timeout(REDIAL_PAUSE, peer.left(link)).await;
 }
 
-/// A fraction of one that differs from peer to peer and from process to process.
+/// Returns a random number between 0 and 1, so that timers differ between peers and between processes.
 fn fraction(of: u64) -> f64 {
     (RandomState::new().hash_one(of) % 1000) as f64 / 1000.0
 }
 
-/// What the log hears while there is no link: attempts repeat every few seconds, and each reason is told once.
+/// Logging state for a peer without a link. Dial attempts repeat every few seconds, so a reason is logged as
+/// a warning only when it changes.
 #[derive(Default)]
 struct Away {
     since: Option<Instant>,
@@ -129,7 +135,7 @@ impl Away {
         let (id, address) = (peer.id.0, peer.address());
         let since = *self.since.get_or_insert_with(Instant::now);
         if peer.link().is_some() {
-            tracing::debug!(peer = id, %address, %reason, "not needed any more");
+            tracing::debug!(peer = id, %address, %reason, "dial failed, but another link is up");
         } else if self.told.as_deref() == Some(reason) || is_passing && since.elapsed() < AWAY_TOLD {
             tracing::debug!(peer = id, %address, %reason, "still no link");
         } else {
@@ -139,7 +145,7 @@ impl Away {
     }
 }
 
-/// Doubling pauses with jitter; the first is none.
+/// Exponential backoff with jitter. The first attempt has no delay.
 #[derive(Default)]
 struct Backoff {
     attempts: u32,
@@ -156,16 +162,16 @@ impl Backoff {
         let pause = BACKOFF_MIN
             .saturating_mul(1 << doublings.min(16))
             .min(BACKOFF_MAX);
-        // Between half and all of it. The hash of a counter under a random key is random enough.
+        // Use 50 to 100 % of the delay. The hash of a counter under a random key is random enough for this.
         let thousandths = 500 + self.jitter.hash_one(attempt) % 501;
         pause.mul_f64(thousandths as f64 / 1000.0)
     }
 }
 
-/// Why a dial led to no link.
+/// The reason why a dial attempt failed.
 #[derive(Debug, Error)]
 pub(crate) enum DialError {
-    #[error("`{0}` cannot be resolved: {1}")]
+    #[error("cannot resolve `{0}`: {1}")]
     Resolve(String, io::Error),
     #[error("`{0}` has no address this node can reach from {1}")]
     NoAddress(String, SocketAddr),
@@ -179,12 +185,12 @@ pub(crate) enum DialError {
     Hello(#[from] HelloError),
     #[error("refused here: {0}")]
     Declined(#[from] Declined),
-    #[error("cannot tell where this node listens: {0}")]
+    #[error("cannot get this node's listen address: {0}")]
     Local(io::Error),
 }
 
 impl DialError {
-    /// Who refused, and why; None when nobody did.
+    /// Returns which side refused the connection and why, or `None` if the failure was not a refusal.
     fn refusal(&self) -> Option<(By, Refusal)> {
         match self {
             DialError::Connection(error) => refusal::refusal(error),
@@ -194,7 +200,8 @@ impl DialError {
         }
     }
 
-    /// Whether it is what one sees of a node that is starting or stopping, or does not know yet who has just joined.
+    /// Returns `true` if the error is probably transient. Such errors are expected from a peer that is
+    /// starting or stopping, or that does not know yet that this node has joined.
     fn is_passing(&self) -> bool {
         matches!(
             self.refusal(),
@@ -203,7 +210,7 @@ impl DialError {
     }
 }
 
-/// Dials once and runs the link's tasks in the background.
+/// Dials `peer` once. On success, installs the link and spawns its tasks.
 pub(crate) async fn dial(shared: &Arc<Shared>, peer: &Arc<Peer>, attempt: u32) -> Result<(), DialError> {
     let greeted = connect(shared, peer, Purpose::Link, attempt).await?;
     let connection = greeted.connection.clone();
@@ -215,7 +222,7 @@ pub(crate) async fn dial(shared: &Arc<Shared>, peer: &Arc<Peer>, attempt: u32) -
     Ok(())
 }
 
-/// Dials where the peer is known to listen.
+/// Resolves the peer's known address, connects to it and exchanges hello messages.
 pub(crate) async fn connect(
     shared: &Shared,
     peer: &Peer,
@@ -226,7 +233,7 @@ pub(crate) async fn connect(
     connect_at(shared, peer, purpose, address).await
 }
 
-/// Dials until both sides have said hello. Counts a refusal, by whichever side.
+/// Connects to `peer` at `address` and exchanges hello messages. Counts the failure if either side refuses.
 pub(crate) async fn connect_at(
     shared: &Shared,
     peer: &Peer,
@@ -270,7 +277,8 @@ async fn greet(
     })
 }
 
-/// What the acceptor said when it closed counts more than what we noticed of it.
+/// Converts a failed hello exchange into a `DialError`, and closes the connection. If the acceptor has
+/// already closed it, its close reason takes precedence over the local error.
 fn refused(connection: &Connection, error: HelloError) -> DialError {
     if let Some(closed) = connection.close_reason() {
         return closed.into();
@@ -294,8 +302,9 @@ async fn exchange(
     Ok(theirs)
 }
 
-/// An address of the family this node listens on: resolved anew each time, nodes move; of several each gets
-/// its turn.
+/// Resolves `address` to a socket address that the local socket's address family can reach. The name is
+/// resolved for every attempt, because nodes can move. If it has several addresses, `attempt` rotates through
+/// them.
 async fn resolve(shared: &Shared, address: &str, attempt: u32) -> Result<SocketAddr, DialError> {
     let local = shared.endpoint.local_addr().map_err(DialError::Local)?;
     let found = tokio::net::lookup_host(address).await;

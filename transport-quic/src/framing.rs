@@ -1,7 +1,7 @@
-//! Lengths before bytes: gathers messages into few large writes and cuts them out of a stream again.
-//! Knows nothing of what the bytes mean.
+//! Writes and reads length-prefixed messages on QUIC streams, without interpreting their content.
 //!
-//! One write per message would cost ten times as much: quinn scans its unacknowledged pieces linearly.
+//! The writer batches messages into a few large writes. One write per message would cost ten times as much,
+//! because quinn scans its unacknowledged chunks linearly.
 
 use crate::limits::{OWN_CHUNK_BYTES_MIN, PIECE_BYTES_MAX, READ_BYTES_MAX, TRUSTED_BYTES_MAX};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -9,34 +9,35 @@ use quinn::{ReadError, RecvStream, SendStream, StoppedError, VarInt, WriteError}
 use std::ops::RangeInclusive;
 use thiserror::Error;
 
-/// Bytes of a length prefix.
+/// The size of a message's length prefix, in bytes.
 const PREFIX: usize = 4;
 
-/// Why a stream yields no more messages.
+/// An error while reading or writing the messages of a stream.
 #[derive(Debug, Error)]
 pub(crate) enum FrameError {
-    /// A length outside the limits: garbage, or another protocol.
-    #[error("a length of {0} bytes, allowed are {1} to {2}")]
+    /// A length prefix is outside the allowed range, which indicates garbage or another protocol. Holds the
+    /// length, the minimum and the maximum.
+    #[error("invalid message length: {0} bytes, expected {1} to {2}")]
     Length(usize, usize, usize),
-    /// The stream ended inside a message.
+    /// The stream ended in the middle of a message.
     #[error("the stream ended inside a message")]
     Truncated,
-    /// The connection or the stream is gone.
+    /// Reading failed because the connection or the stream is closed.
     #[error("{0}")]
     Read(#[from] ReadError),
-    /// The connection or the stream the other way is gone.
+    /// Writing failed because the connection or the outgoing stream is closed.
     #[error("{0}")]
     Write(#[from] WriteError),
 }
 
 impl FrameError {
-    /// True when the other side broke the protocol, false when it is merely gone.
+    /// Returns `true` if the remote side violated the protocol, and `false` if it only disconnected.
     pub(crate) fn is_violation(&self) -> bool {
         matches!(self, FrameError::Length(..))
     }
 }
 
-/// Messages on their way into one write.
+/// A buffer that collects messages for a single write.
 #[derive(Default)]
 pub(crate) struct Batch {
     small: BytesMut,
@@ -44,18 +45,18 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Begins a message of `length` bytes.
+    /// Starts a message of `length` bytes by adding its length prefix.
     pub(crate) fn begin(&mut self, length: usize) {
         self.small
             .put_u32(u32::try_from(length).expect("queues refuse what is longer than the limits"));
     }
 
-    /// Adds a number to the message begun.
+    /// Appends a big-endian `u64` to the current message.
     pub(crate) fn put_number(&mut self, number: u64) {
         self.small.put_u64(number);
     }
 
-    /// Adds bytes to the message begun: copied when small, shared when large.
+    /// Appends `chunk` to the current message. Small chunks are copied, and large ones are shared.
     pub(crate) fn put(&mut self, mut chunk: Bytes) {
         if chunk.len() < OWN_CHUNK_BYTES_MIN {
             self.small.extend_from_slice(&chunk);
@@ -68,7 +69,7 @@ impl Batch {
         self.pieces.push(chunk);
     }
 
-    /// Writes everything gathered and becomes empty. Not cancel-safe.
+    /// Writes the batch to `stream` and clears it. Not cancel-safe.
     pub(crate) async fn write(&mut self, stream: &mut Stream) -> Result<(), WriteError> {
         self.cut();
         let written = stream.inner.write_all_chunks(&mut self.pieces).await;
@@ -89,13 +90,14 @@ impl Batch {
     }
 }
 
-/// A send stream that is reset when dropped: quinn would finish it, and half a message would look whole.
+/// A send stream that is reset when it is dropped. By default quinn would finish the stream, and incomplete
+/// data would then look complete to the receiver.
 pub(crate) struct Stream {
     inner: SendStream,
     finished: bool,
 }
 
-/// Why a stream was reset: its sender is gone.
+/// The error code for resetting a stream that was dropped without being finished.
 const ABANDONED: VarInt = VarInt::from_u32(1);
 
 impl Stream {
@@ -106,15 +108,15 @@ impl Stream {
         }
     }
 
-    /// Writes bytes that are no message. Not cancel-safe.
+    /// Writes raw bytes without a length prefix. Not cancel-safe.
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> Result<(), WriteError> {
         self.inner.write_all(bytes).await
     }
 
-    /// Ends the stream, and returns when the other side has everything, or wants no more.
+    /// Finishes the stream, and waits until the remote side has received all data or has stopped the stream.
     pub(crate) async fn end(mut self) -> Result<(), WriteError> {
         self.finished = true;
-        // Fails when the connection is gone, which the wait then reports.
+        // This fails if the connection is closed, which `stopped` then reports.
         let _ = self.inner.finish();
         match self.inner.stopped().await {
             Ok(_) => Ok(()),
@@ -123,10 +125,10 @@ impl Stream {
         }
     }
 
-    /// Ends the stream after what was written; the bytes still travel.
+    /// Finishes the stream without waiting. Data that was already written is still delivered.
     pub(crate) fn finish(mut self) {
         self.finished = true;
-        // Fails when the connection is gone: then there is nothing to end.
+        // This fails if the connection is closed, in which case there is nothing to finish.
         let _ = self.inner.finish();
     }
 }
@@ -134,24 +136,24 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if !self.finished {
-            // Fails when it is reset already, which is as good.
+            // This fails if the stream is already reset, which has the same effect.
             let _ = self.inner.reset(ABANDONED);
         }
     }
 }
 
-/// Cuts messages out of a stream. Each message has a buffer of its own, of exactly its size: what keeps a part of a
-/// message keeps nothing else alive.
+/// Reads length-prefixed messages from a stream. Each message gets its own buffer of exactly its size, so a
+/// slice of one message does not keep other messages in memory.
 pub(crate) struct FrameReader {
     stream: RecvStream,
-    /// Read and not yet cut.
+    /// Bytes that were read from the stream but not yet parsed.
     chunk: Bytes,
     message: Gathering,
     length: RangeInclusive<usize>,
 }
 
 impl FrameReader {
-    /// Accepts messages whose length lies in `length`.
+    /// Creates a reader that accepts only messages whose length is within `length`.
     pub(crate) fn new(stream: RecvStream, length: RangeInclusive<usize>) -> FrameReader {
         FrameReader {
             stream,
@@ -161,7 +163,7 @@ impl FrameReader {
         }
     }
 
-    /// The next message; None when the stream ended between messages. Not cancel-safe.
+    /// Returns the next message, or `None` if the stream ended at a message boundary. Not cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             if let Some(message) = self.message.take_from(&mut self.chunk, &self.length)? {
@@ -176,7 +178,7 @@ impl FrameReader {
     }
 }
 
-/// A message of which some bytes may have arrived.
+/// A partially received message.
 #[derive(Default)]
 pub(crate) struct Gathering {
     prefix: [u8; PREFIX],
@@ -189,7 +191,7 @@ impl Gathering {
         self.prefix_bytes == 0
     }
 
-    /// Takes what belongs to the message from the chunk; the message once it is whole.
+    /// Moves the bytes of the current message out of `chunk`, and returns the message once it is complete.
     pub(crate) fn take_from(
         &mut self,
         chunk: &mut Bytes,
@@ -205,7 +207,8 @@ impl Gathering {
         if !allowed.contains(&length) {
             return Err(FrameError::Length(length, *allowed.start(), *allowed.end()));
         }
-        // What is announced gets room at once when it is little, and otherwise as it arrives.
+        // Allocate a small message at once. For a large one, do not trust the announced length, and grow the
+        // buffer as data arrives.
         let missing = length - self.body.len();
         self.body.reserve(missing.min(chunk.len().max(TRUSTED_BYTES_MAX)));
         let part = chunk.split_to(missing.min(chunk.len()));
@@ -227,7 +230,7 @@ mod tests {
         chunks.iter().for_each(|chunk| batch.put(chunk.clone()));
     }
 
-    /// Cuts what arrives in steps of `step` bytes.
+    /// Parses `wire` into messages, feeding it to the parser `step` bytes at a time.
     fn cut(wire: &[u8], step: usize, allowed: RangeInclusive<usize>) -> Result<Vec<Bytes>, FrameError> {
         let (mut found, mut message) = (Vec::new(), Gathering::default());
         for part in wire.chunks(step) {

@@ -1,5 +1,8 @@
-//! The decoders of this crate as functions of bytes. Each says whether it took the bytes for what they should be,
-//! and panics when a promise is broken. For fuzzers, and for the tests that replay what they found.
+//! Entry points for fuzzing the decoders of this crate.
+//!
+//! Each function takes arbitrary bytes and returns whether they were valid input. It panics if a decoder
+//! violates an invariant. Fuzzers call these functions, and so do the tests that replay the inputs which
+//! fuzzers found.
 
 use crate::framing::Gathering;
 use crate::hello::{Hello, Identity, Purpose, StreamKind, WIRE_VERSIONS};
@@ -8,10 +11,15 @@ use bytes::Bytes;
 use multiraft::NodeId;
 use rustls::pki_types::CertificateDer;
 
-/// The longest message that `frames` takes: short, so that limits are met often.
+/// The longest message that `frames` accepts. The limit is low, so that fuzzers reach it often.
 const LENGTH_MAX: usize = 1 << 10;
 
-/// A stream of messages: however it is cut into pieces, the same messages come out. The first byte says how.
+/// Parses a stream of length-prefixed messages, both whole and in chunks. The first byte of `data` selects
+/// the chunk size. Returns `true` if the remaining bytes are a sequence of complete messages.
+///
+/// # Panics
+///
+/// Panics if the result depends on how the stream is divided into chunks, which is a bug in the decoder.
 pub fn frames(data: &[u8]) -> bool {
     let Some((step, stream)) = data.split_first() else {
         return false;
@@ -22,7 +30,8 @@ pub fn frames(data: &[u8]) -> bool {
     whole.1 == Some(true)
 }
 
-/// The messages in a stream, and whether the last one is whole; None if a length is refused.
+/// Returns the messages in `pieces`, and whether the last one is complete. The second value is `None` if a
+/// length prefix was rejected.
 fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, Option<bool>) {
     let (mut message, mut found) = (Gathering::default(), Vec::new());
     for piece in pieces {
@@ -39,7 +48,7 @@ fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, Option<bo
     (found, Some(message.is_empty()))
 }
 
-/// Streams for `frames`.
+/// Returns seed inputs for [`frames`].
 pub fn frames_seeds() -> Vec<Vec<u8>> {
     let message = |length: u8| [&[0, 0, 0, length][..], &vec![length; usize::from(length)]].concat();
     vec![
@@ -49,7 +58,11 @@ pub fn frames_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A hello, and the header of a stream before it.
+/// Decodes `data` both as a stream header and as a hello message. Returns `true` if it is a valid hello.
+///
+/// # Panics
+///
+/// Panics if a decoded value changes when it is encoded again, which is a bug in the codec.
 pub fn hello(data: &[u8]) -> bool {
     if let Some(header) = data.first_chunk()
         && let Ok(kind) = StreamKind::parse(*header)
@@ -67,7 +80,7 @@ pub fn hello(data: &[u8]) -> bool {
     true
 }
 
-/// Hellos.
+/// Returns encoded hello messages as seed inputs for `hello`.
 pub fn hello_seeds() -> Vec<Vec<u8>> {
     let hello = |node, to, purpose| {
         let us = Identity {
@@ -84,7 +97,12 @@ pub fn hello_seeds() -> Vec<Vec<u8>> {
     vec![hello(1, 2, Purpose::Link), hello(u64::MAX, 300, Purpose::Bulk)]
 }
 
-/// A certificate: whose it is, and whether it is a CA's.
+/// Parses `data` as a DER certificate. Returns `true` if it names a node or a client, or is a cluster's CA
+/// certificate.
+///
+/// # Panics
+///
+/// Panics if the parsed name is empty, which is a bug in the parser.
 pub fn certificate(data: &[u8]) -> bool {
     let certificate = CertificateDer::from(data);
     let name = certified_name(&certificate);

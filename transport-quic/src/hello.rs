@@ -1,15 +1,15 @@
-//! The first words on a connection between nodes, and the headers of their streams.
+//! Defines the hello message that opens a connection between nodes, and the header of their streams.
 //!
 //! Every stream between nodes begins with two bytes: [`STREAM_VERSION`] and a [`StreamKind`]. The dialer's
-//! first bidirectional stream is the hello: header, then one message (u32 BE length, body); the other side
-//! answers with its own hello on the same stream, and only then does the link count as up. Nothing else is
-//! accepted on the connection before. A refusal closes the connection with a code and a reason; both sides log
-//! it.
+//! first bidirectional stream carries the header and then its hello as one message (u32 BE length, body). The
+//! acceptor responds with its own hello on the same stream. Only then is the link up, and nothing else is
+//! accepted on the connection before. A refusal closes the connection with a code and a reason, which both
+//! sides log.
 //!
-//! A body is the lowest and the highest wire version its speaker speaks (u16 BE each) and a postcard [`Hello`].
-//! The four bytes of the versions never change; the two nodes speak the highest version that both know, and
-//! refuse each other by name when there is none. Fields may be added behind the last one: who does not know
-//! them does not read them.
+//! The body holds the lowest and the highest wire version that the sender supports (u16 BE each), followed by
+//! a postcard-encoded [`Hello`]. The format of these first four bytes never changes. The two nodes use the
+//! highest version that both support. If there is none, the connection is refused with an error that names
+//! the versions. New fields can be appended, because older nodes ignore trailing bytes.
 
 use crate::framing::{Batch, FrameError, FrameReader, Stream};
 use crate::identity::ClusterId;
@@ -21,13 +21,13 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
 
-/// The versions of what nodes say to each other that this node speaks. A release that changes it speaks two, so
-/// that nodes can be upgraded one by one.
+/// The versions of the node-to-node protocol that this node supports. A release that changes the protocol
+/// must support two versions, so that nodes can be upgraded one at a time.
 pub(crate) const WIRE_VERSIONS: WireVersions = WireVersions { min: 5, max: 5 };
 /// The version of the stream header.
 const STREAM_VERSION: u8 = 1;
 
-/// The wire versions a node speaks.
+/// The inclusive range of wire versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WireVersions {
     min: u16,
@@ -35,7 +35,7 @@ pub(crate) struct WireVersions {
 }
 
 impl WireVersions {
-    /// The version two nodes speak: the highest that both know.
+    /// Returns the highest wire version that both nodes support, or an error if there is none.
     fn agree(self, theirs: WireVersions) -> Result<u16, HelloError> {
         let highest = self.max.min(theirs.max);
         if theirs.min <= theirs.max && highest >= self.min.max(theirs.min) {
@@ -55,26 +55,26 @@ impl fmt::Display for WireVersions {
     }
 }
 
-/// What a stream between nodes carries.
+/// The type of a stream between nodes, which is sent in the stream header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum StreamKind {
-    /// Bidirectional, once, by the dialer.
+    /// The exchange of hello messages. The dialer opens this bidirectional stream once.
     Hello = 1,
-    /// Bidirectional, once per side, by the caller.
+    /// Calls and their replies. Each side opens one such bidirectional stream for its own calls.
     Calls = 2,
-    /// Unidirectional, once per side.
+    /// The frames of the control lane. Each side opens one such unidirectional stream.
     Control = 3,
-    /// Unidirectional, once per side.
+    /// The frames of the entries lane. Each side opens one such unidirectional stream.
     Entries = 4,
-    /// Bidirectional, one per transfer, by the sender, on a connection of their own.
+    /// One bulk transfer. The sender opens this bidirectional stream on a dedicated connection.
     Bulk = 5,
-    /// Unidirectional and empty: the other side is asked to dial anew, for it dialed.
+    /// An empty unidirectional stream that asks the link's dialer to dial a replacement link.
     Redial = 6,
 }
 
 impl StreamKind {
-    /// The two bytes a stream of this kind begins with.
+    /// Returns the two header bytes with which a stream of this kind begins.
     pub(crate) fn header(self) -> [u8; 2] {
         [STREAM_VERSION, self as u8]
     }
@@ -95,57 +95,58 @@ impl StreamKind {
     }
 }
 
-/// What a connection is for.
+/// The purpose of a connection between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// Lanes and calls, both ways.
+    /// The link between the nodes, which carries lanes and calls in both directions.
     Link,
-    /// Bulk streams of the dialer.
+    /// A dedicated connection on which the dialer sends a bulk stream.
     Bulk,
 }
 
-/// What a node says of itself.
+/// The handshake message with which a node identifies itself to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     cluster: [u8; 16],
     from: u64,
     to: u64,
-    /// The speaker's incarnation.
+    /// The sender's incarnation, which increases with every start of the node.
     pub(crate) incarnation: u64,
-    /// Random, one per process. Two processes that were started from copies of one disk have the same incarnation, and would take the
-    /// link from each other for ever. By this number they are told apart, and the first one keeps the link.
+    /// A random number that identifies the sending process. Two processes started from copies of one disk
+    /// have the same incarnation, and would keep replacing each other's link. This number distinguishes them,
+    /// so that the first one keeps the link.
     pub(crate) process: u64,
-    /// What the connection is for: the dialer decides.
+    /// The purpose of the connection, which the dialer chooses.
     pub(crate) purpose: Purpose,
-    /// What the speaker says of itself to the other side's [`Gate`](crate::Gate).
+    /// Application data about the sender, which is passed to the receiver's [`Gate`](crate::Gate).
     pub(crate) introduction: Vec<u8>,
 }
 
-/// A hello that was heard, and the wire version agreed on.
+/// A received hello message and the negotiated wire version.
 #[derive(Debug)]
 pub(crate) struct Heard {
     pub(crate) hello: Hello,
     pub(crate) wire: u16,
 }
 
-/// Why a greeting failed.
+/// An error in the exchange of hello messages or in a stream header.
 #[derive(Debug, Error)]
 pub(crate) enum HelloError {
-    #[error("a stream header of version {0}, this node speaks {STREAM_VERSION}")]
+    #[error("unsupported stream header version {0}, expected {STREAM_VERSION}")]
     StreamVersion(u8),
-    #[error("a stream of unknown kind {0}")]
+    #[error("unknown stream kind {0}")]
     StreamKind(u8),
-    #[error("a stream of kind {0:?} where it does not belong")]
+    #[error("unexpected stream of kind {0:?}")]
     Unexpected(StreamKind),
-    #[error("the peer speaks wire {0}, this node {1}: upgrade the older of the two")]
+    #[error("the peer supports wire {0}, but this node supports {1}: upgrade the older node")]
     WireVersion(WireVersions, WireVersions),
-    #[error("an unreadable hello")]
+    #[error("malformed hello message")]
     Garbled,
-    #[error("a hello for cluster {0}, this is cluster {1}")]
+    #[error("the hello is for cluster {0}, but this is cluster {1}")]
     WrongCluster(ClusterId, ClusterId),
-    #[error("node {0} in the hello, node {1} in the certificate")]
+    #[error("the hello names node {0}, but the certificate names node {1}")]
     WrongNode(u64, u64),
-    #[error("a hello for node {0}, this is node {1}")]
+    #[error("the hello is for node {0}, but this is node {1}")]
     WrongReceiver(u64, u64),
     #[error("{0}")]
     Frame(#[from] FrameError),
@@ -158,7 +159,7 @@ pub(crate) enum HelloError {
 }
 
 impl HelloError {
-    /// True when the other side broke the protocol, false when it is merely gone.
+    /// Returns `true` if the remote side violated the protocol, and `false` if it only disconnected.
     pub(crate) fn is_violation(&self) -> bool {
         match self {
             HelloError::Header(_) | HelloError::Write(_) | HelloError::Connection(_) => false,
@@ -181,7 +182,8 @@ impl Hello {
         }
     }
 
-    /// Checks that the hello comes from `from`, as its certificate says, and is meant for `to` of `cluster`.
+    /// Checks that the hello belongs to `cluster`, is addressed to `to`, and was sent by `from`, the node
+    /// that the certificate names.
     pub(crate) fn check(&self, cluster: ClusterId, from: NodeId, to: NodeId) -> Result<(), HelloError> {
         let theirs = ClusterId(self.cluster);
         if theirs != cluster {
@@ -210,7 +212,7 @@ impl Hello {
     }
 }
 
-/// Who this process is, as it tells every peer.
+/// The identity of this process, which it sends to every peer in its hello.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,
@@ -220,28 +222,28 @@ pub(crate) struct Identity {
     pub(crate) introduction: Vec<u8>,
 }
 
-/// Gives a stream its priority, before anything is written to it.
+/// Sets the priority of `stream` and wraps it. Call this before writing to the stream.
 pub(crate) fn prioritized(stream: SendStream, priority: i32) -> Stream {
-    // Fails only on a stream that is closed, which the first write then reports.
+    // This fails only if the stream is closed, which the first write then reports.
     let _ = stream.set_priority(priority);
     Stream::new(stream)
 }
 
-/// Begins a stream.
+/// Sets the priority of a new stream and writes its header.
 pub(crate) async fn begin(stream: SendStream, kind: StreamKind, priority: i32) -> Result<Stream, HelloError> {
     let mut stream = prioritized(stream, priority);
     stream.write_all(&kind.header()).await?;
     Ok(stream)
 }
 
-/// Reads how a stream begins.
+/// Reads the header of a stream and returns the stream's kind.
 pub(crate) async fn read_kind(stream: &mut RecvStream) -> Result<StreamKind, HelloError> {
     let mut header = [0; 2];
     stream.read_exact(&mut header).await?;
     StreamKind::parse(header)
 }
 
-/// Says hello on a stream, and nothing after it.
+/// Sends `hello` on `stream` and finishes the stream.
 pub(crate) async fn say(hello: &Hello, mut stream: Stream) -> Result<(), HelloError> {
     let body = hello.encode(WIRE_VERSIONS);
     let mut batch = Batch::default();
@@ -252,7 +254,7 @@ pub(crate) async fn say(hello: &Hello, mut stream: Stream) -> Result<(), HelloEr
     Ok(())
 }
 
-/// Hears the other side's hello.
+/// Reads and decodes the remote side's hello.
 pub(crate) async fn hear(stream: RecvStream) -> Result<Heard, HelloError> {
     let mut reader = FrameReader::new(stream, 4..=HELLO_BYTES_MAX);
     let body = reader.next().await?.ok_or(FrameError::Truncated)?;
@@ -315,7 +317,7 @@ mod tests {
         }
         let text = ours.agree(versions(6, 9)).unwrap_err().to_string();
         assert!(
-            text.contains("the peer speaks wire versions 6 to 9, this node versions 3 to 5"),
+            text.contains("the peer supports wire versions 6 to 9, but this node supports versions 3 to 5"),
             "{text}"
         );
     }

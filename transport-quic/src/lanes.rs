@@ -1,7 +1,11 @@
-//! One lane of one link: a bounded queue, and the task that reads the other side's. A full queue drops and counts (which frames:
-//! `Peer::new_lane`); nothing here ever blocks a sender, and nothing is sent twice.
+//! Implements a lane, which is an ordered one-way channel for Raft frames on a link.
 //!
-//! On the stream a frame is its length (u32 BE) and its bytes. There is no checksum: QUIC authenticates every packet.
+//! The sending side is a bounded queue, and the receiving side is a task that reads the stream. A full queue
+//! drops frames and counts them. `Peer::new_lane` decides which frames are dropped. Sending never blocks, and
+//! no frame is sent twice.
+//!
+//! On the stream, a frame is its length (u32 BE) followed by its bytes. There is no checksum, because QUIC
+//! authenticates every packet.
 
 use crate::framing::{FrameError, FrameReader};
 use crate::limits::{
@@ -16,39 +20,39 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// Counters of one direction of one lane to one peer, over all links.
+/// The frame counters of one lane, accumulated over all links to one peer.
 #[derive(Debug, Default)]
 pub(crate) struct LaneCounters {
     pub(crate) frames_sent: AtomicU64,
     pub(crate) frames_received: AtomicU64,
-    /// Frames dropped because the queue was full or the frame too long.
+    /// The number of frames dropped because the queue was full or the frame was too long.
     pub(crate) frames_dropped: AtomicU64,
-    /// Frames dropped because no link was up.
+    /// The number of frames dropped because no link was up.
     pub(crate) frames_unlinked: AtomicU64,
 }
 
-/// What a full lane drops.
+/// The policy for dropping frames when a lane's queue is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenFull {
-    /// What has waited longest, until the newcomer fits.
+    /// Drops the oldest frames until the new frame fits.
     DropOldest,
-    /// The newcomer.
+    /// Drops the new frame.
     DropNewest,
 }
 
-/// What became of a frame.
+/// The result of pushing a frame into a lane's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pushed {
-    /// It waits for the writer.
+    /// The frame was queued, and no frame was dropped.
     Queued,
-    /// It, or older ones for it, were dropped.
+    /// The frame was dropped, or older frames were dropped to make space for it.
     Dropped {
-        /// The first since the writer last kept up.
+        /// Whether this is the first overflow since the writer last emptied the queue.
         first: bool,
     },
 }
 
-/// Frames waiting for the writer of one lane.
+/// The bounded queue of frames waiting to be written to one lane.
 pub(crate) struct LaneQueue {
     state: Mutex<LaneState>,
     wake: Notify,
@@ -58,7 +62,7 @@ pub(crate) struct LaneQueue {
 
 struct LaneState {
     open: bool,
-    /// Something was dropped since the queue was last empty.
+    /// Whether a frame was dropped since the queue was last empty.
     overflowed: bool,
     frames: VecDeque<Frame>,
     bytes: usize,
@@ -69,7 +73,7 @@ impl LaneState {
         self.frames.len() < LANE_FRAMES_MAX && self.bytes + bytes <= LANE_BYTES_MAX
     }
 
-    /// Drops from the front until `bytes` fit; returns how many frames that cost.
+    /// Drops the oldest frames until a frame of `bytes` bytes fits. Returns the number of frames dropped.
     fn make_room(&mut self, bytes: usize) -> u64 {
         let mut dropped = 0;
         while !self.has_room(bytes)
@@ -98,7 +102,8 @@ impl LaneQueue {
         }
     }
 
-    /// Queues a frame, or drops and counts. Gives it back when the lane takes nothing more.
+    /// Queues `frame`. If the queue is full, drops frames according to its policy and counts them. Returns
+    /// the frame as an error if the lane is closed.
     pub(crate) fn push(&self, frame: Frame) -> Result<Pushed, Frame> {
         let bytes = frame.len();
         let mut state = self.lock();
@@ -137,7 +142,7 @@ impl LaneQueue {
         Pushed::Dropped { first }
     }
 
-    /// Frames and bytes that wait.
+    /// Returns the number of queued frames and their total bytes.
     pub(crate) fn waiting(&self) -> (usize, usize) {
         let state = self.lock();
         (state.frames.len(), state.bytes)
@@ -151,13 +156,13 @@ impl LaneQueue {
         }
     }
 
-    /// Takes nothing more; the writer ends when everything that waits is written.
+    /// Stops accepting new frames. The writer exits after it has written the queued ones.
     pub(crate) fn finish(&self) {
         self.lock().open = false;
         self.wake.notify_one();
     }
 
-    /// Drops everything that waits and ends the writer.
+    /// Closes the lane, drops all queued frames and makes the writer exit.
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.open = false;
@@ -198,7 +203,7 @@ impl Outbound for LaneQueue {
     }
 }
 
-/// Reads frames until the stream ends.
+/// Reads frames and passes each to `deliver` until the stream ends.
 pub(crate) async fn read_frames(
     stream: RecvStream,
     counters: &LaneCounters,
@@ -229,7 +234,7 @@ mod tests {
         counters.frames_dropped.load(Ordering::Relaxed)
     }
 
-    /// The lengths of the frames that wait, in order.
+    /// Empties the queue and returns the lengths of its frames, in order.
     fn drain(queue: &LaneQueue) -> Vec<usize> {
         let mut taken = Vec::new();
         while queue.waiting().0 > 0 {

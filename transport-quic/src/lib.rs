@@ -1,23 +1,26 @@
-//! Moves frames and requests between nodes, and requests of clients to a node, over QUIC with mutual TLS.
+//! A QUIC transport with mutual TLS for Raft messages, calls between nodes and client requests.
 //!
-//! One [`Transport`] per node owns one UDP socket. Between two nodes it keeps one *link*: a connection on
-//! which both sides have proved their identity and said hello. A link carries two lanes of frames each way
-//! (control before entries) and one stream of numbered calls each way; bulk streams have connections of their own. It
-//! implements [`multiraft::RaftNetwork`]; [`Quic`] is all that `multiraft::node::Builder` needs of it.
+//! Each node has one [`Transport`], which owns one UDP socket and implements [`multiraft::RaftNetwork`]. If
+//! you use `multiraft::node::Builder`, you only need [`Quic`].
 //!
-//! | promise | where |
+//! The transport keeps one *link* to each peer. A link is a connection on which both nodes have authenticated
+//! and exchanged hello messages. In each direction it carries two *lanes*, which are ordered streams of
+//! frames, and one stream of numbered requests (*calls*). The control lane has priority over the entries
+//! lane. Large transfers such as snapshots use *bulk streams*, which have their own connections.
+//!
+//! | guarantee | implemented in |
 //! |---|---|
-//! | a frame arrives whole and in the order of its lane, or not at all | `lanes.rs`, `framing.rs` |
-//! | sending never blocks: a full queue drops and counts | `lanes.rs`, `calls.rs` |
-//! | a call ends as answered, definitely not sent, or unknown | `calls.rs` |
-//! | a bulk stream is taken whole or not at all, at a bounded rate | `bulk.rs`, `bucket.rs` |
-//! | a link leads to the node its certificate names, of this cluster, once | `accept.rs`, `dial.rs`, `peer.rs` |
-//! | a copy of a running node does not take its place | `twins.rs` |
-//! | a refusal has one reason on both sides | `refusal.rs` |
-//! | a link that is dialed anew for new certificates loses nothing | `link.rs` |
-//! | every buffer, queue and wait has a bound | `limits.rs` |
+//! | A frame arrives whole and in the order of its lane, or not at all. | `lanes.rs`, `framing.rs` |
+//! | Sending never blocks, because a full queue drops and counts instead. | `lanes.rs`, `calls.rs` |
+//! | A call is answered, is definitely not sent, or has an unknown outcome. | `calls.rs` |
+//! | A bulk stream is rate-limited, and is accepted whole or not at all. | `bulk.rs`, `bucket.rs` |
+//! | Each peer has one link, and its node and cluster are verified. | `accept.rs`, `dial.rs`, `peer.rs` |
+//! | A copy of a running node cannot replace the original. | `twins.rs` |
+//! | Both sides report the same reason for a refused connection. | `refusal.rs` |
+//! | Replacing a link for new certificates loses no messages. | `link.rs` |
+//! | Every buffer, queue and wait has a limit. | `limits.rs` |
 //!
-//! It never looks inside a frame or a payload, never retries, never touches a disk.
+//! The transport never interprets a frame or a payload, never resends a message, and never accesses the disk.
 
 mod accept;
 mod bucket;

@@ -1,10 +1,14 @@
-//! One link: a connection on which both sides have said hello, its queues and its tasks. Which connection
-//! becomes the link is the business of `peer.rs`.
+//! Runs one link, which is a connection to a peer on which both sides have exchanged hello messages.
 //!
-//! A link's queues die with it: what they held is lost, calls not yet written are `NotSent`, the others
-//! `LinkLost`. Nothing is ever sent again by itself. A link that a newer one replaces while both sides live loses
-//! nothing: it takes nothing more, writes what waits, ends its streams, hears the other side's to their end, and
-//! only then closes.
+//! A link owns its send queues and the tasks for its streams. `peer.rs` decides which connection becomes the
+//! link.
+//!
+//! When a link is lost, the contents of its queues are lost too. Calls that were not written yet fail with
+//! `NotSent`, and the others fail with `LinkLost`. Nothing is resent automatically.
+//!
+//! If a newer link replaces a link while both nodes are running, no data is lost. The old link stops
+//! accepting messages, writes what is queued, finishes its streams, and reads the peer's streams to their end
+//! before it closes.
 
 use crate::calls::{self, CallQueue, Reply};
 use crate::framing::FrameError;
@@ -27,28 +31,30 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Votes and beats go before everything.
+/// The stream priority of the control lane. Votes and heartbeats are sent before all other data.
 const CONTROL_PRIORITY: i32 = 20;
-/// Appends.
+/// The stream priority of the entries lane, which carries Raft appends.
 const ENTRIES_PRIORITY: i32 = 10;
-/// Calls and replies take turns with appends. With a lower priority, a node that catches up over a slow link would
-/// receive no calls until it is done, and the other nodes would report it as down.
+/// The stream priority of calls and replies, which share bandwidth equally with appends. With a lower
+/// priority, a node that catches up over a slow link would receive no calls until it is done, and the other
+/// nodes would report it as down.
 const CALLS_PRIORITY: i32 = ENTRIES_PRIORITY;
-/// Long-lived streams of a link: two lanes and the calls, each way.
+/// The number of long-lived streams on a link. Each side opens two lanes and one stream for calls.
 const STREAMS: usize = 6;
 
-/// A connection on which both sides have said hello.
+/// A connection on which both sides have exchanged hello messages.
 pub(crate) struct Greeted {
     pub(crate) connection: Connection,
     pub(crate) dialer: NodeId,
     pub(crate) process: Process,
-    /// The wire version agreed on.
+    /// The negotiated wire version.
     pub(crate) wire: u16,
-    /// Under which of our certificates.
+    /// The version of this node's certificates with which the connection was established
+    /// (`Dialing::version`).
     pub(crate) credentials: u64,
 }
 
-/// A live link.
+/// An established connection to a peer, with the queues for its lanes and calls.
 pub(crate) struct Link {
     pub(crate) connection: Connection,
     pub(crate) dialer: NodeId,
@@ -59,7 +65,7 @@ pub(crate) struct Link {
     entries: LaneQueue,
     pub(crate) calls: CallQueue,
     since: Instant,
-    /// True once either side has begun to end its streams.
+    /// Becomes `true` when either side starts to finish its streams.
     ending: watch::Sender<bool>,
 }
 
@@ -86,7 +92,7 @@ impl Link {
         }
     }
 
-    /// How long the link has lived.
+    /// Returns the time since the link was established.
     pub(crate) fn age(&self) -> Duration {
         self.since.elapsed()
     }
@@ -109,7 +115,8 @@ impl Link {
         self.calls.close();
     }
 
-    /// Takes nothing more, and ends when everything has arrived on both sides.
+    /// Starts a graceful close. The link stops accepting messages, and closes once both sides have received
+    /// all queued data.
     pub(crate) fn retire(&self) {
         self.control.finish();
         self.entries.finish();
@@ -117,17 +124,18 @@ impl Link {
         self.ending.send_replace(true);
     }
 
-    /// Returns when either side has begun to end its streams.
+    /// Waits until either side starts to finish its streams.
     pub(crate) async fn ending(&self) {
         let mut ending = self.ending.subscribe();
         let waited = ending.wait_for(|ending| *ending).await.map(|_| ());
         waited.expect("the sender is this link's own");
     }
 
-    /// Returns when streams have been ending for so long that the other side will not end the rest.
+    /// Waits until a graceful close has lasted for `REPLACED_TIMEOUT`, after which the peer is not expected
+    /// to finish its remaining streams.
     async fn overdue(&self) {
         self.ending().await;
-        // pace: the other side has this long to end its streams.
+        // pace: the time that the peer has to finish its streams.
         tokio::time::sleep(REPLACED_TIMEOUT).await;
     }
 
@@ -141,7 +149,7 @@ impl Link {
     }
 }
 
-/// Why a link ended.
+/// The reason why a link closed.
 #[derive(Debug, Error)]
 enum Ended {
     #[error("{0}")]
@@ -150,7 +158,7 @@ enum Ended {
     Header(#[from] HelloError),
     #[error("{0}")]
     Stream(#[from] FrameError),
-    #[error("the peer ended a stream")]
+    #[error("the peer closed a stream")]
     Finished,
     #[error("replaced by a newer link")]
     Replaced,
@@ -167,14 +175,14 @@ impl Ended {
     }
 }
 
-/// Runs an adopted link until it ends, then cleans up.
+/// Runs the streams of an installed link until it closes, then removes it from `peer` and logs the reason.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
     let (id, dialer, incarnation) = (peer.id.0, link.dialer.0, link.process.incarnation);
     tracing::info!(peer = id, dialer, incarnation, wire = link.wire, "link up");
     let ended = run_streams(&shared, &peer, &link).await;
     let closed = link.connection.close_reason();
     count(&shared, &ended, closed.as_ref());
-    // What the other side said counts more than what a stream noticed of it.
+    // Prefer the connection's close reason to the stream error that the close caused.
     let reason = closed.as_ref().map_or_else(|| ended.to_string(), describe);
     let is_stop = matches!(&closed, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == Code::Stopping.into());
     link.close(ended.code(), &reason);
@@ -189,7 +197,8 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
     }
 }
 
-/// A peer may find fault with us only after it was taken for the link: then it refused us after all.
+/// Updates the violation and refusal counters for a closed link. A peer can reject this node after the link
+/// was already installed here, and that still counts as a refusal.
 fn count(shared: &Shared, ended: &Ended, closed: Option<&ConnectionError>) {
     if ended.code() == Code::Protocol {
         shared.violations.fetch_add(1, Ordering::Relaxed);
@@ -201,7 +210,8 @@ fn count(shared: &Shared, ended: &Ended, closed: Option<&ConnectionError>) {
     }
 }
 
-/// Runs all streams until they have ended on both sides, or one fails. Dropping the set ends the others.
+/// Runs all streams of the link until both sides have finished them or one fails. Returning drops the
+/// `JoinSet`, which aborts the remaining tasks.
 async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -> Ended {
     let mut tasks: JoinSet<Result<StreamKind, Ended>> = JoinSet::new();
     tasks.spawn(write_lane(link.clone(), Lane::Control));
@@ -231,7 +241,8 @@ async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -
             Err(error) => return error.into(),
         }
     }
-    // The other side may not have read everything yet; whoever has waited longer closes.
+    // Keep the connection open for a moment, because the peer may not have read everything yet. The side
+    // whose timer expires first closes it.
     let closed = tokio::time::timeout(REPLACED_LINGER, link.connection.closed());
     closed.await.map_or(Ended::Replaced, Ended::Connection)
 }
@@ -241,7 +252,7 @@ enum Accepted {
     Both(SendStream, RecvStream),
 }
 
-/// Reads what the peer sends on a stream it opened.
+/// Serves a stream that the peer opened, and returns its kind when it finishes.
 async fn receive(shared: Arc<Shared>, peer: Arc<Peer>, stream: Accepted) -> Result<StreamKind, Ended> {
     match stream {
         Accepted::One(mut stream) => {
@@ -294,7 +305,7 @@ async fn call(link: Arc<Link>) -> Result<StreamKind, Ended> {
         biased;
         written = &mut writing => {
             written?;
-            // No more calls; what was asked is still answered.
+            // All calls are written, so wait for the outstanding replies.
             reading.await?;
         }
         read = &mut reading => {
@@ -302,7 +313,8 @@ async fn call(link: Arc<Link>) -> Result<StreamKind, Ended> {
             if !link.calls.is_finished() {
                 return Err(Ended::Finished);
             }
-            // The other side has answered everything and ended its stream before its receipt for the end of this one came.
+            // The peer answered all calls and finished its stream before its acknowledgement of the end of
+            // this node's stream arrived.
             writing.await?;
         }
     }

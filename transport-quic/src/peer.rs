@@ -1,6 +1,8 @@
-//! Another node as this one sees it: where it listens, the link to it while one is up, what is counted over all
-//! links, and which of two connections is kept. It outlives its links; how they come about is the business of
-//! `dial.rs` and `accept.rs`.
+//! Holds the state that this node keeps for each peer.
+//!
+//! A `Peer` outlives its links. It stores the peer's address, the current link if one is up, and counters
+//! over all links. It also decides which of two competing connections is kept. `dial.rs` and `accept.rs`
+//! establish the connections.
 
 use crate::calls::{Done, NotSent};
 use crate::hello::Hello;
@@ -18,21 +20,24 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 
-/// Another node, linked or not.
+/// The state for one remote node, whether or not a link to it is up.
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     address: Mutex<String>,
-    /// The link, while one is up. Changed only under `changes`.
+    /// The current link, if one is up. It is changed only while `changes` is locked.
     current: watch::Sender<Option<Arc<Link>>>,
-    /// Held while the link changes and the sink hears of it, so that it hears in order.
+    /// The history of earlier links. The lock is held while the link changes and the sink is notified, so
+    /// that the sink sees the changes in order.
     changes: Mutex<Past>,
-    /// Follows `current`, and says more while no link is up.
+    /// The link state for observers. It follows `current`, and also reports dial attempts and errors while no
+    /// link is up.
     state: watch::Sender<LinkState>,
-    /// True once the node is no member any more. Changed under `changes`.
+    /// Becomes `true` when the peer is removed. It is changed only while `changes` is locked.
     removed: watch::Sender<bool>,
-    /// The peer wants the link, which this node dialed, dialed anew.
+    /// Notified when the peer asks this node, which dialed the link, to dial a replacement.
     pub(crate) redial_asked: Notify,
-    /// Held while this node looks who lives at the peer's known address.
+    /// Held while this node dials the peer's known address to check whether another process of the peer runs
+    /// there.
     pub(crate) looking: tokio::sync::Mutex<()>,
     pub(crate) control: Arc<LaneCounters>,
     pub(crate) entries: Arc<LaneCounters>,
@@ -40,21 +45,21 @@ pub(crate) struct Peer {
     renewals: AtomicU64,
 }
 
-/// What links that were leave behind.
+/// The state that remains from earlier links to a peer.
 #[derive(Default)]
 struct Past {
     totals: Totals,
-    /// Links that were replaced and have not ended.
+    /// Links that were replaced but have not closed yet.
     replaced: Vec<Arc<Link>>,
-    /// The newest process of the peer that was ever linked.
+    /// The newest process of the peer that has ever had a link to this process.
     newest: Option<Process>,
 }
 
-/// One process of a node.
+/// The identity of one process of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) incarnation: u64,
-    /// Random: two processes with one incarnation are told apart by it.
+    /// A random number that distinguishes two processes with the same incarnation.
     pub(crate) number: u64,
 }
 
@@ -67,7 +72,7 @@ impl Process {
     }
 }
 
-/// Figures of links that are gone.
+/// The accumulated traffic counters of closed links.
 #[derive(Clone, Copy, Default)]
 struct Totals {
     sent_bytes: u64,
@@ -86,16 +91,16 @@ impl Totals {
     }
 }
 
-/// Why a connection on which both sides have said hello does not become the link.
+/// The reason why a connection does not become the link, although its hello was valid.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub(crate) enum Declined {
     #[error("another link between the two nodes is preferred")]
     Outranked,
     #[error("{0}")]
     DuplicateNode(String),
-    #[error("the node is no member any more")]
+    #[error("the node is no longer a member")]
     Removed,
-    #[error("it is not known yet whether an older process of the node still runs")]
+    #[error("still checking whether an older process of the node is running")]
     Contested,
     #[error("{0}")]
     NotAdmitted(String),
@@ -111,7 +116,7 @@ impl Declined {
         }
     }
 
-    /// What is counted; None: nobody was refused.
+    /// Returns the reason to count in the refusal metrics, or `None` if this does not count as a refusal.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self {
             Declined::Outranked | Declined::Contested => None,
@@ -148,7 +153,8 @@ impl Peer {
         *lock(&self.address) = address;
     }
 
-    /// Tells where attempts to link stand. Says nothing while a link is up: an attempt may fail beside it.
+    /// Publishes the state of the dial attempts. Does nothing while a link is up, because a concurrent
+    /// attempt can fail without affecting that link.
     pub(crate) fn set_attempt(&self, state: LinkState) {
         let _unchanged = lock(&self.changes);
         if self.link().is_none() {
@@ -164,17 +170,17 @@ impl Peer {
         });
     }
 
-    /// Tells every change of the link's state.
+    /// Returns a receiver that observes the state of the link.
     pub(crate) fn watch(&self) -> watch::Receiver<LinkState> {
         self.state.subscribe()
     }
 
-    /// The link, if one is up.
+    /// Returns the current link, if one is up.
     pub(crate) fn link(&self) -> Option<Arc<Link>> {
         self.current.borrow().clone()
     }
 
-    /// Whether the link was last to this process.
+    /// Returns `true` if the most recent link was to `process`.
     pub(crate) fn was_linked(&self, process: Process) -> bool {
         lock(&self.changes).newest == Some(process)
     }
@@ -189,7 +195,7 @@ impl Peer {
         self.until(Option::is_none).await;
     }
 
-    /// Waits until this link is not the peer's any more.
+    /// Waits until `link` is closed or replaced as the peer's current link.
     pub(crate) async fn left(&self, link: &Arc<Link>) {
         let other = |current: &Option<Arc<Link>>| !current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link));
         self.until(other).await;
@@ -201,14 +207,14 @@ impl Peer {
         waited.expect("the sender is this peer's own");
     }
 
-    /// Waits until the node is no member any more.
+    /// Waits until the peer is removed.
     pub(crate) async fn removed(&self) {
         let mut removed = self.removed.subscribe();
         let waited = removed.wait_for(|removed| *removed).await.map(|_| ());
         waited.expect("the sender is this peer's own");
     }
 
-    /// Ends the link and every attempt at one, for good.
+    /// Marks the peer as removed, which closes its link and permanently stops dial attempts.
     pub(crate) fn remove(&self) {
         let _unchanged = lock(&self.changes);
         self.removed.send_replace(true);
@@ -217,7 +223,8 @@ impl Peer {
         }
     }
 
-    /// Queues a frame on the link's lane, or drops and counts it. True: it is the first that a full lane costs.
+    /// Queues `frame` on a lane of the current link, or drops and counts it. Returns `true` if this is the
+    /// first overflow since the lane's queue was last empty.
     pub(crate) fn send(&self, lane: Lane, frame: Frame) -> bool {
         match self.try_push(frame, |link, frame| link.lane(lane).push(frame)) {
             Ok(Pushed::Queued) => false,
@@ -230,7 +237,7 @@ impl Peer {
         }
     }
 
-    /// Queues a call, or gives `done` back with the reason.
+    /// Queues a call on the current link. If the call cannot be sent, returns `done` with the reason.
     pub(crate) fn call(&self, payload: Bytes, done: Done) -> Result<(), (Done, NotSent)> {
         let pushed = self.try_push((payload, done), |link, (payload, done)| {
             link.calls.push(payload, done)
@@ -241,7 +248,8 @@ impl Peer {
         }
     }
 
-    /// A link that is replaced at this instant takes nothing more: then its successor is asked.
+    /// Pushes `item` to the current link. If that link rejects it because it has just been replaced, retries
+    /// on the new link.
     fn try_push<T, R>(&self, item: T, push: impl Fn(&Link, T) -> Result<R, T>) -> Result<R, T> {
         let Some(link) = self.link() else { return Err(item) };
         match push(&link, item) {
@@ -260,8 +268,11 @@ impl Peer {
         }
     }
 
-    /// A queue for one lane of a new link. A vote or an acknowledgement says all that earlier ones said, so that
-    /// the newest are kept; of appends each is useless without the one before, so that the oldest are kept.
+    /// Creates the queue for one lane of a new link.
+    ///
+    /// A full control lane drops its oldest frames, because a vote or an acknowledgement supersedes earlier
+    /// ones. A full entries lane drops the newest frames, because an append is useless without the one before
+    /// it.
     pub(crate) fn new_lane(&self, lane: Lane) -> LaneQueue {
         let when_full = match lane {
             Lane::Control => WhenFull::DropOldest,
@@ -297,7 +308,8 @@ impl Peer {
         }
     }
 
-    /// Makes a connection on which both sides have said hello the link, unless the one there is preferred.
+    /// Installs `greeted` as the peer's link. Fails if the peer was removed, the remote process is a
+    /// duplicate, or the existing link takes precedence.
     pub(crate) fn adopt(&self, shared: &Shared, greeted: Greeted) -> Result<Arc<Link>, Declined> {
         let link = Arc::new(Link::new(self, greeted));
         let mut past = lock(&self.changes);
@@ -324,7 +336,8 @@ impl Peer {
         Ok(link)
     }
 
-    /// Whether a newcomer may become the link. Both sides judge alike, so that they keep the same one.
+    /// Checks whether `newcomer` may become the link. Both nodes apply the same rule, so they keep the same
+    /// connection.
     fn judge(&self, past: &Past, old: Option<&Link>, newcomer: &Link, us: NodeId) -> Result<(), Declined> {
         if *self.removed.borrow() {
             return Err(Declined::Removed);
@@ -342,13 +355,14 @@ impl Peer {
         old.filter(crossing).map_or(Ok(()), |_| Err(Declined::Outranked))
     }
 
-    /// Says so when the newcomer cannot be the same process as before, nor its successor: the incarnation is
-    /// durable and grows with every start, so a lower one is an older process, a copied or a rolled back disk.
+    /// Returns a rejection message if `newcomer` is neither the known process of the peer nor its successor.
+    /// The incarnation is durable and increases with every start, so a lower one indicates an older process,
+    /// or a disk that was copied or rolled back.
     fn duplicate(&self, newest: Process, old: Option<&Link>, newcomer: &Link) -> Option<String> {
         let (id, theirs) = (self.id.0, newcomer.process);
         if theirs.incarnation < newest.incarnation {
             return Some(format!(
-                "node {id} calls with incarnation {}, but was seen with {}: an older process still runs, or its \
+                "node {id} connected with incarnation {}, but was seen with {}: an older process still runs, or its \
                  disk was copied, rolled back or replaced",
                 theirs.incarnation, newest.incarnation
             ));
@@ -357,26 +371,28 @@ impl Peer {
         let twin = old.process.incarnation == theirs.incarnation && old.process != theirs;
         twin.then(|| {
             format!(
-                "node {id} runs twice: another process with the same identity and incarnation is linked from {}",
+                "node {id} is running twice: another process with the same identity and incarnation is linked from {}",
                 old.connection.remote_address()
             )
         })
     }
 
-    /// Ends a link that a new process of the peer, or a new attempt after a loss, has replaced.
+    /// Closes `old` immediately, because a new process of the peer or a reconnect after a loss has replaced
+    /// it.
     fn supersede(&self, shared: &Shared, old: &Link, newcomer: &Link) {
         let incarnation = newcomer.process.incarnation;
         if old.process == newcomer.process {
             old.close(Code::Replaced, "replaced by a newer link");
         } else {
-            let words = format!("a newer process of this node, incarnation {incarnation}, took its place");
+            let words = format!("replaced by a newer process of this node (incarnation {incarnation})");
             old.close(Code::DuplicateNode, &words);
         }
         let reason = "replaced by a newer link".to_owned();
         self.tell(shared, LinkState::Down { reason });
     }
 
-    /// Forgets a link that ended.
+    /// Removes a closed link and adds its counters to the totals. If it was the current link, reports the
+    /// link as down.
     pub(crate) fn ended(&self, shared: &Shared, link: &Arc<Link>, reason: String) {
         let mut past = lock(&self.changes);
         past.totals.add(&link.connection);
@@ -387,7 +403,7 @@ impl Peer {
         }
     }
 
-    /// Called under `changes`.
+    /// Reports a new link state to the frame sink and to observers. The caller must hold the `changes` lock.
     fn tell(&self, shared: &Shared, state: LinkState) {
         shared.sinks.frames.link_changed(self.id, &state);
         self.set_state(state);

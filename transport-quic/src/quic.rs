@@ -1,4 +1,5 @@
-//! The transport as the network of `multiraft::node::Builder`, on a thread of its own.
+//! Adapts the transport to the `Network` trait of `multiraft::node::Builder`, and runs it on a dedicated
+//! thread.
 
 use crate::calls::{CallError, NotSent, Reply};
 use crate::identity::{CertifiedName, Credentials};
@@ -17,7 +18,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// One UDP port, and links with mutual TLS to every node that has a certificate of the same CA.
+/// The QUIC network for `multiraft::node::Builder`.
+///
+/// It uses one UDP port, and connects with mutual TLS to nodes that have a certificate from the same CA.
 #[derive(Clone, Debug)]
 pub struct Quic {
     credentials: Credentials,
@@ -27,7 +30,8 @@ pub struct Quic {
 }
 
 impl Quic {
-    /// Listens at this address, and tells others to call there.
+    /// Creates a network that listens on `listen`. By default, the node also advertises this address to other
+    /// nodes.
     pub fn new(credentials: Credentials, listen: SocketAddr) -> Quic {
         Quic {
             credentials,
@@ -37,8 +41,10 @@ impl Quic {
         }
     }
 
-    /// Where nodes are, as `host:port`. One node of the cluster is enough: it tells of the others, and they are remembered. An entry of
-    /// this node itself is what it tells others, in place of the address at which it listens.
+    /// Adds the addresses of other nodes, as `host:port`.
+    ///
+    /// One node of the cluster is enough, because this node learns the other addresses from it and stores
+    /// them. An entry for this node itself sets the address that it advertises instead of its listen address.
     pub fn peers<A: ToString>(mut self, peers: impl IntoIterator<Item = (NodeId, A)>) -> Quic {
         let peers = peers
             .into_iter()
@@ -47,7 +53,7 @@ impl Quic {
         self
     }
 
-    /// Other options than the defaults.
+    /// Replaces the default transport options.
     pub fn options(self, options: Options) -> Quic {
         Quic { options, ..self }
     }
@@ -58,11 +64,12 @@ impl Network for Quic {
         self.credentials.cluster.0
     }
 
-    /// The first question of a start, before a disk is made for the wrong node.
+    /// Validates the configuration and returns the address to advertise. The builder calls this first, so a
+    /// wrong certificate is detected before a disk is initialized for the wrong node.
     fn address(&self, node: NodeId) -> Result<String, Cause> {
         if self.credentials.name != CertifiedName::Node(node) {
             return Err(format!(
-                "the certificate was made for {}, this is node {}",
+                "the certificate was issued for {}, but this is node {}",
                 self.credentials.name, node.0
             )
             .into());
@@ -73,12 +80,16 @@ impl Network for Quic {
                 .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
         if let Some((peer, address)) = self.peers.iter().find(|(_, address)| !has_port(address)) {
-            return Err(format!("`{address}` of node {} is not host:port", peer.0).into());
+            return Err(format!(
+                "invalid address `{address}` for node {}: expected host:port",
+                peer.0
+            )
+            .into());
         }
         match self.peers.get(&node) {
             Some(address) => Ok(address.clone()),
             None if self.listen.ip().is_unspecified() || self.listen.port() == 0 => Err(format!(
-                "nobody can call {}: name this node and its address among the peers",
+                "other nodes cannot connect to {}: add this node's address to the peers",
                 self.listen
             )
             .into()),
@@ -98,7 +109,7 @@ impl Network for Quic {
         if caller.introduction.len() > INTRODUCTION_BYTES_MAX {
             return Err("this node's address is too long".into());
         }
-        // It must be secret, and outlive the process: so does the key.
+        // Derive the secret from the private key, which is also confidential and survives restarts.
         let secret = digest(
             &SHA256,
             &[b"transport-quic secret", self.credentials.key.secret_der()].concat(),
@@ -115,7 +126,7 @@ impl Network for Quic {
         let (started, start) = std::sync::mpsc::channel();
         let (alive, closed) = oneshot::channel();
         let thread = std::thread::Builder::new().name("transport-quic".to_owned());
-        // A runtime must not be dropped within another one, so this one begins and ends on its thread.
+        // A runtime must not be dropped inside another runtime, so create and drop it on its own thread.
         let thread = thread.spawn(move || {
             if let Err(why) = run(config, &arrivals, &started, closed) {
                 let _ = started.send(Err(why));
@@ -127,7 +138,7 @@ impl Network for Quic {
                 Ok(Arc::new(Open { transport, thread }))
             }
             Err(why) => {
-                let _ = thread.join(); // it holds the disk, too, which the program may open again at once
+                let _ = thread.join(); // the thread also holds the disk, which the caller may reopen at once
                 Err(why)
             }
         }
@@ -166,20 +177,22 @@ fn run(
     Ok(())
 }
 
-/// Returns when another node has said that this one must end.
+/// Waits until a peer rejects this node permanently, and returns the peer's reason.
 async fn rejected(transport: &Transport) -> String {
     loop {
         for link in transport.links() {
             if let Some(PeerRejection::Fatal(words)) = link.state.peer_rejection() {
-                return format!("{} says: {words}", link.peer);
+                return format!("rejected by {}: {words}", link.peer);
             }
         }
-        tokio::time::sleep(HEED_INTERVAL).await; // pace: peers come and go, and an attempt that fails is told to nobody
+        // pace: polls, as peers change and failed dials raise no event
+        tokio::time::sleep(HEED_INTERVAL).await;
     }
 }
 
 struct Open {
-    /// Only its thread keeps it: handles that outlive their node must not keep the port.
+    /// A weak reference, because only the network thread owns the transport. Handles that outlive their node
+    /// must not keep the port open.
     transport: Weak<Transport>,
     thread: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
 }
@@ -237,7 +250,7 @@ impl OpenNetwork for Open {
         let thread = self.thread.lock().expect("no code that holds it panics").take();
         if let Some((alive, thread)) = thread {
             drop(alive);
-            let _ = thread.join(); // one that panicked has told why
+            let _ = thread.join(); // a panic has already printed its message
         }
     }
 }
@@ -246,8 +259,8 @@ fn why_no_link(transport: &Weak<Transport>, node: NodeId) -> String {
     let state = transport.upgrade().and_then(|transport| transport.watch(node));
     match state.map(|state| state.borrow().clone()) {
         Some(LinkState::Down { reason }) => reason,
-        Some(_) => "it has not answered yet".to_owned(),
-        None => "its address is not known: name it among the peers".to_owned(),
+        Some(_) => "it has not responded yet".to_owned(),
+        None => "its address is unknown: add it to the peers".to_owned(),
     }
 }
 
@@ -277,7 +290,7 @@ impl CallSink for Door {
     }
 }
 
-/// A program serves its clients itself.
+/// Drops client requests, because an application that uses the builder serves its own clients.
 impl ClientSink for Door {
     fn call(&self, _client: &Arc<Client>, _payload: Bytes, _reply: Reply) {}
 }
@@ -295,10 +308,15 @@ impl Gate for Door {
         self.0.banned(node).map(|rejection| rejection.words)
     }
 
-    /// It is refused this once, and becomes a peer if it is admitted.
+    /// Runs the admission check for an unknown node. Its current connection is refused in any case, but if it
+    /// is admitted, it becomes a peer and its next attempt succeeds.
     fn stranger(&self, node: NodeId, introduction: &[u8]) {
         if let Err(rejection) = self.0.admit(node, introduction) {
-            tracing::debug!(peer = node.0, why = rejection.words, "a stranger is not admitted");
+            tracing::debug!(
+                peer = node.0,
+                why = rejection.words,
+                "an unknown node was not admitted"
+            );
         }
     }
 }

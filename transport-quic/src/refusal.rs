@@ -1,20 +1,22 @@
-//! Why connections are refused and closed: the codes on the wire, the reasons that metrics count by, and the words
-//! that both sides log. Decides nothing: `accept.rs`, `dial.rs` and `peer.rs` do.
+//! Defines the reasons for refusing and closing connections: wire codes, metric labels and log messages.
 //!
-//! A reason reaches the other side in one of two ways: as a TLS alert with the words of the TLS library, while
-//! certificates are looked at; afterwards as the application code and the words with which the connection is
-//! closed. Here both become the same [`Refusal`].
+//! This module only classifies and describes. `accept.rs`, `dial.rs` and `peer.rs` make the decisions.
+//!
+//! A reason reaches the remote side in one of two ways. While certificates are verified, it is a TLS alert
+//! with the message of the TLS library. Afterwards, it is the application error code and the text with which
+//! the connection is closed. Both forms map to the same [`Refusal`].
 
 use crate::hello::HelloError;
 use quinn::{ApplicationClose, ConnectionClose, ConnectionError, VarInt};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// In the words of a refusal that is for good: the process speaks for a disk that is a copy, or older than others know it to be.
-/// Whatever it did could undo what the node has promised.
+/// The phrase that marks a refusal as permanent. A process that receives it must exit, because its disk is a
+/// copy or is older than its peers know it to be. If it kept running, it could undo votes and
+/// acknowledgements that the node has sent.
 pub const MUST_END: &str = "this process must end";
 
-/// Before the words with which the other side closed a connection.
+/// The prefix of the reason for a connection that the peer closed. The peer's own text follows it.
 const CLOSED_BY_PEER: &str = "closed by the peer: ";
 
 /// The prefix of the reason for a TLS handshake that the peer rejected.
@@ -46,43 +48,45 @@ impl<'a> PeerRejection<'a> {
     }
 }
 
-/// Why a connection was closed: the application error code on the wire.
+/// The QUIC application error code with which a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Code {
     /// The node is shutting down.
     Stopping = 0,
-    /// Refused for a reason without a code of its own; the words say why.
+    /// The connection was refused for a reason that has no code of its own. The close reason's text explains
+    /// it.
     Refused = 1,
-    /// Both nodes dialed at once, and the other connection is kept.
+    /// Both nodes dialed at the same time, and the other connection is kept.
     Duplicate = 2,
-    /// The other side broke the protocol.
+    /// The remote side violated the protocol.
     Protocol = 3,
-    /// Too many connections.
+    /// The node has too many connections.
     Busy = 4,
-    /// A link's stream ended without a violation.
+    /// A stream of the link failed or finished without a protocol violation.
     Lost = 5,
-    /// The node is no member any more.
+    /// The node was removed from the cluster.
     Removed = 6,
-    /// Everything moved to a newer connection.
+    /// A newer connection has replaced this one.
     Replaced = 7,
-    /// The bulk stream that the connection was for has ended.
+    /// The bulk stream for which the connection was opened has finished.
     Done = 8,
-    /// The hello names another cluster.
+    /// The hello message names a different cluster.
     WrongCluster = 16,
-    /// Certificate, hello and configuration do not name the same node.
+    /// The certificate, the hello message and the configuration do not name the same node.
     WrongNode = 17,
-    /// The certificate is not one for nodes.
+    /// The certificate is not a node certificate.
     NotANode = 18,
-    /// The node is not a member known to the other.
+    /// The refusing node does not know the connecting node as a member.
     NotAMember = 19,
-    /// Another process with the same identity is linked, or was.
+    /// Another process with the same node ID has a link, or had one earlier.
     DuplicateNode = 20,
-    /// No wire version that both speak.
+    /// The nodes have no wire version in common.
     Version = 21,
-    /// No hello in time.
+    /// The hello message did not arrive in time.
     Timeout = 22,
-    /// The node introduced itself as another than the one that is known.
+    /// The [`Gate`](crate::Gate) rejected the node, for example because its introduction does not match the
+    /// known one.
     NotAdmitted = 23,
 }
 
@@ -92,43 +96,44 @@ impl From<Code> for VarInt {
     }
 }
 
-/// Why a connection was refused, coarse enough to count by.
+/// The category of a refused connection, as used in metrics and logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// The certificate was issued by a CA that is not trusted there.
+    /// The certificate was issued by a CA that the verifying side does not trust.
     WrongCa,
     /// The certificate has expired.
     Expired,
     /// The certificate is not valid yet.
     NotYetValid,
-    /// No certificate at all.
+    /// The connecting side presented no certificate.
     NoCertificate,
-    /// The certificate is not one for nodes.
+    /// The certificate is not a node certificate.
     NotANode,
-    /// Another cluster.
+    /// The node belongs to a different cluster.
     WrongCluster,
-    /// Certificate, hello and configuration do not name the same node.
+    /// The certificate, the hello message and the configuration do not name the same node.
     WrongNode,
-    /// The node is not a member known to the other.
+    /// The refusing node does not know the connecting node as a member.
     NotAMember,
-    /// Two processes with one identity, or an older one after a newer.
+    /// Two processes use the same node ID, or an older process connected after a newer one.
     DuplicateNode,
-    /// The node introduced itself as another than the one that is known: its disk is another, or its cluster.
+    /// The [`Gate`](crate::Gate) rejected the node, because it introduced itself with a different disk or
+    /// cluster than the known one.
     NotAdmitted,
-    /// No wire version that both speak.
+    /// The nodes have no wire version in common.
     Version,
-    /// Not our protocol, or not well spoken.
+    /// The remote side uses a different protocol or sent malformed data.
     Protocol,
-    /// No room.
+    /// The node is not accepting connections, for example because it has too many.
     Busy,
-    /// No handshake and hello in time.
+    /// The handshake and the hello message did not complete in time.
     Timeout,
-    /// Anything else.
+    /// The connection was refused for a reason without a category of its own.
     Other,
 }
 
 impl Refusal {
-    /// All of them, in the order of the counters.
+    /// All refusal categories, in the order of their counters.
     pub const ALL: [Refusal; 15] = [
         Refusal::WrongCa,
         Refusal::Expired,
@@ -147,7 +152,7 @@ impl Refusal {
         Refusal::Other,
     ];
 
-    /// The word for logs and metrics.
+    /// Returns the name of this category in logs and metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Refusal::WrongCa => "wrong_ca",
@@ -168,7 +173,7 @@ impl Refusal {
         }
     }
 
-    /// The code that tells the other side.
+    /// Returns the application error code that reports this refusal to the remote side.
     pub(crate) fn code(self) -> Code {
         match self {
             Refusal::WrongCluster => Code::WrongCluster,
@@ -185,7 +190,8 @@ impl Refusal {
         }
     }
 
-    /// What an application code of the other side means; None: it refused nothing.
+    /// Converts an application error code from the remote side into a refusal. Returns `None` if the code is
+    /// not a refusal.
     fn of_code(code: u64) -> Option<Refusal> {
         if code == Code::Refused as u64 {
             return Some(Refusal::Other);
@@ -197,10 +203,11 @@ impl Refusal {
         specific.next()
     }
 
-    /// What a TLS alert means, with the words of whoever raised it: expired and not yet valid share an alert.
+    /// Converts a TLS alert into a refusal. The alert's message, `words`, is needed because one alert can
+    /// have several causes. For example, expired and not yet valid certificates share an alert.
     fn of_alert(alert: u64, words: &str) -> Option<Refusal> {
         Some(match alert {
-            // A CA of the same name with another key makes a bad signature.
+            // A CA with the same name but a different key causes a signature error (alert 51).
             48 | 51 => Refusal::WrongCa,
             45 if words.contains("not valid yet") => Refusal::NotYetValid,
             45 => Refusal::Expired,
@@ -220,16 +227,16 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Which side of a connection refused it.
+/// The side of a connection that refused it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
-    /// This node.
+    /// This node refused the connection.
     Us,
-    /// Whoever is on the other side.
+    /// The remote node or client refused the connection.
     OtherSide,
 }
 
-/// Counts refusals.
+/// Atomic counters of refused connections, by refusing side and category.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalCounters {
     here: [AtomicU64; Refusal::ALL.len()],
@@ -256,7 +263,7 @@ impl RefusalCounters {
     }
 }
 
-/// Connections refused since the start, by who refused and why.
+/// The number of connections refused since the transport started, by refusing side and category.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
     here: [u64; Refusal::ALL.len()],
@@ -264,7 +271,7 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// How often this side or the other refused for this reason.
+    /// Returns the number of connections that the side `by` refused for the reason `refusal`.
     pub fn count(&self, by: By, refusal: Refusal) -> u64 {
         match by {
             By::Us => self.here[refusal as usize],
@@ -272,7 +279,7 @@ impl Refusals {
         }
     }
 
-    /// All of one side.
+    /// Returns the number of connections that the side `by` refused for any reason.
     pub fn total(&self, by: By) -> u64 {
         let counts = match by {
             By::Us => &self.here,
@@ -282,7 +289,8 @@ impl Refusals {
     }
 }
 
-/// Who refused a connection that ended so, and why; None: it ended for another reason.
+/// Returns which side refused the connection that failed with `error`, and why. Returns `None` if the error
+/// is not a refusal.
 pub(crate) fn refusal(error: &ConnectionError) -> Option<(By, Refusal)> {
     match error {
         ConnectionError::TransportError(error) => {
@@ -301,7 +309,8 @@ pub(crate) fn refusal(error: &ConnectionError) -> Option<(By, Refusal)> {
     }
 }
 
-/// QUIC carries TLS alerts as 0x100 + alert. Its own refusal is code 2.
+/// Converts a QUIC transport error code into a refusal. QUIC encodes a TLS alert as 0x100 plus the alert
+/// number, and its own `CONNECTION_REFUSED` as 2.
 fn of_crypto(code: u64, words: &str) -> Option<Refusal> {
     match code {
         2 => Some(Refusal::Busy),
@@ -310,7 +319,7 @@ fn of_crypto(code: u64, words: &str) -> Option<Refusal> {
     }
 }
 
-/// A connection error in words an operator can use.
+/// Returns a description of a connection error for operators.
 pub(crate) fn describe(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) if close.reason.is_empty() => {
@@ -321,7 +330,7 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
         }
         ConnectionError::Reset => "the peer restarted".to_owned(),
         ConnectionError::TimedOut => "no packets from the peer".to_owned(),
-        ConnectionError::LocallyClosed => "closed here".to_owned(),
+        ConnectionError::LocallyClosed => "closed by this node".to_owned(),
         ConnectionError::TransportError(detail) => {
             of_handshake(error, "the other side's certificate", &detail.reason)
         }
@@ -333,7 +342,8 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
     }
 }
 
-/// `whose` certificate is the matter depends on who noticed.
+/// Describes a failed TLS handshake. `whose` names the certificate at fault, which depends on the side that
+/// detected the error.
 fn of_handshake(error: &ConnectionError, whose: &str, words: &str) -> String {
     let Some((by, refusal)) = refusal(error) else {
         return error.to_string();
@@ -346,13 +356,11 @@ fn of_handshake(error: &ConnectionError, whose: &str, words: &str) -> String {
         Refusal::WrongCa => format!("{whose} was issued by another CA"),
         Refusal::Expired => format!("{whose} has expired"),
         Refusal::NotYetValid => format!("{whose} is not valid yet"),
-        Refusal::NoCertificate => "no certificate was shown".to_owned(),
-        Refusal::NotANode => format!("{whose} was not made for this use"),
+        Refusal::NoCertificate => "no certificate was presented".to_owned(),
+        Refusal::NotANode => format!("{whose} is not valid for this purpose"),
         Refusal::WrongNode => format!("{whose} names another node"),
         Refusal::Protocol => "no protocol in common".to_owned(),
-        Refusal::Busy => {
-            "it takes no connections now, as it is starting or stopping, or has too many".to_owned()
-        }
+        Refusal::Busy => "the node is starting, is stopping or has too many connections".to_owned(),
         _ => "the handshake failed".to_owned(),
     };
     match words {
@@ -361,7 +369,7 @@ fn of_handshake(error: &ConnectionError, whose: &str, words: &str) -> String {
     }
 }
 
-/// The reason behind a greeting that failed here.
+/// Returns the refusal category for a hello exchange that failed on this node.
 pub(crate) fn refusal_of_hello(error: &HelloError) -> Refusal {
     match error {
         HelloError::WrongCluster(..) => Refusal::WrongCluster,
@@ -419,7 +427,7 @@ mod tests {
         };
         assert_eq!(
             describe(&ConnectionError::ConnectionClosed(closed)),
-            "refused by the other side: it takes no connections now, as it is starting or stopping, or has too many"
+            "refused by the other side: the node is starting, is stopping or has too many connections"
         );
     }
 

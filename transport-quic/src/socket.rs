@@ -1,16 +1,20 @@
-//! The UDP socket under the endpoint. It does what quinn's own for tokio does, with fewer system calls, and hides errors that
-//! pass. Knows nothing of QUIC.
+//! Implements the UDP socket under the QUIC endpoint.
 //!
-//! **One read for each wake-up.** quinn reads until the system says that nothing is there. A read that takes fewer datagrams than
-//! it has room for has emptied the queue, so that second call is known to be in vain. What arrives later is an event of its own:
-//! tokio's epoll is edge-triggered.
+//! It replaces quinn's Tokio socket in order to make fewer system calls and to hide transient errors. It does
+//! not interpret QUIC packets.
 //!
-//! **Wake-ups for datagrams alone.** A socket that is also watched for room to send has an event for every datagram that has
-//! left. So room is asked for only when there was none, through a second descriptor that lives as long as the wait.
+//! **One read per wake-up.** quinn's socket reads until the kernel returns `WouldBlock`. But a read that
+//! returns fewer datagrams than it has buffers for has emptied the queue, so a second call is unnecessary. A
+//! datagram that arrives later raises a new event, because Tokio uses edge-triggered epoll.
 //!
-//! **Errors that pass.** quinn stops the task that moves the datagrams at the first error, and a connection whose task has
-//! stopped looks alive for ever. So no error of a send reaches quinn, and after an error a read is tried again a moment later.
-//! Only a socket that gives nothing but errors for [`SOCKET_PATIENCE`] is lost, and the endpoint with it.
+//! **Wake-ups only for incoming datagrams.** A socket that is also registered for writability raises an event
+//! for every datagram sent. So this socket waits for writability only after a send would have blocked,
+//! through a second descriptor that exists only during the wait.
+//!
+//! **Transient errors.** quinn stops its I/O task at the first error, and a connection whose task has stopped
+//! appears alive forever. So send errors never reach quinn, and a failed read is retried after a short delay.
+//! Only if reads keep failing for [`SOCKET_PATIENCE`] is the socket considered lost, which closes the
+//! endpoint.
 
 use crate::limits::{SOCKET_FAULT_TOLD, SOCKET_PATIENCE, SOCKET_PAUSE};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
@@ -28,22 +32,22 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Sleep, sleep};
 
-/// See the module's text.
+/// A non-blocking UDP socket for quinn that minimizes system calls and retries after transient errors.
 #[derive(Debug)]
 pub(crate) struct Datagrams {
     io: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// The system took no more datagrams at the last attempt.
+    /// Whether the last send would have blocked because the kernel's buffer was full.
     is_full: AtomicBool,
     reads: Mutex<Reads>,
 }
 
-/// How reading goes.
+/// The error state of reads from the socket.
 #[derive(Debug, Default)]
 struct Reads {
-    /// Errors, and no success since.
+    /// The current run of consecutive read errors, or `None` if the last read succeeded.
     failing: Option<Failing>,
-    /// When the log heard of one last.
+    /// The time at which a read error was last logged.
     told: Option<Instant>,
 }
 
@@ -51,14 +55,14 @@ struct Reads {
 struct Failing {
     since: Instant,
     error: String,
-    /// The next attempt comes after it.
+    /// The timer that delays the next read attempt.
     pause: Pin<Box<Sleep>>,
 }
 
 impl Datagrams {
-    /// Takes over a bound socket. Must be called within a tokio runtime.
+    /// Wraps a bound socket. Must be called within a Tokio runtime.
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Arc<Datagrams>> {
-        let state = UdpSocketState::new((&socket).into())?; // from here on it does not block
+        let state = UdpSocketState::new((&socket).into())?; // makes the socket non-blocking
         let io = watch(socket, Interest::READABLE)?;
         Ok(Arc::new(Datagrams {
             io,
@@ -68,14 +72,15 @@ impl Datagrams {
         }))
     }
 
-    /// Returns when there is room again, or may be.
+    /// Waits until the socket is probably writable again.
     async fn room(&self) {
         let again = self.io.get_ref().try_clone();
         writable(again.and_then(|again| watch(again, Interest::WRITABLE))).await;
         self.is_full.store(false, Ordering::Relaxed);
     }
 
-    /// What the system says instead of giving datagrams; None: it gives them, or had an error just now.
+    /// Returns the latest read error if reads have kept failing for `SOCKET_FAULT_TOLD`. Returns `None` if
+    /// reads work or have only just started to fail.
     pub(crate) fn fault(&self) -> Option<String> {
         let reads = self.reads();
         let failing = reads.failing.as_ref();
@@ -87,7 +92,8 @@ impl Datagrams {
         self.reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a read failed, and when to try again. The error comes back when it has lasted too long.
+    /// Records a failed read and schedules the next attempt. Returns the error if reads have kept failing for
+    /// `SOCKET_PATIENCE`.
     fn note_failure(&self, error: io::Error) -> io::Result<()> {
         let mut reads = self.reads();
         let since = reads
@@ -98,18 +104,18 @@ impl Datagrams {
             return Err(error);
         }
         if reads.told.is_none_or(|told| told.elapsed() >= SOCKET_PATIENCE) {
-            tracing::warn!(%error, "the system refuses to read from the QUIC port; it is asked again");
+            tracing::warn!(%error, "cannot read from the QUIC port; retrying");
             reads.told = Some(Instant::now());
         }
         reads.failing = Some(Failing {
             since,
             error: error.to_string(),
-            pause: Box::pin(sleep(SOCKET_PAUSE)), // pace: what the system lacks may be there then
+            pause: Box::pin(sleep(SOCKET_PAUSE)), // pace: gives a transient error time to clear
         });
         Ok(())
     }
 
-    /// Ready unless a read has just failed.
+    /// Returns `Pending` during the delay after a failed read, and `Ready` otherwise.
     fn poll_pause(&self, cx: &mut task::Context<'_>) -> Poll<()> {
         match &mut self.reads().failing {
             Some(failing) if !failing.pause.is_elapsed() => failing.pause.as_mut().poll(cx),
@@ -118,11 +124,12 @@ impl Datagrams {
     }
 }
 
-/// Waits for room. Where the system has no descriptor left to wait with, the next send shows whether there is some.
+/// Waits until `socket` is writable. If no descriptor was available to wait on, sleeps briefly instead, and
+/// the next send finds out whether there is space.
 async fn writable(socket: io::Result<AsyncFd<UdpSocket>>) {
     match socket {
         Ok(socket) => drop(socket.writable().await.map(|mut ready| ready.retain_ready())),
-        Err(_) => sleep(SOCKET_PAUSE).await, // pace: a full socket is empty again by then
+        Err(_) => sleep(SOCKET_PAUSE).await, // pace: a full send buffer drains in this time
     }
 }
 
@@ -164,7 +171,7 @@ impl AsyncUdpSocket for Datagrams {
             };
             self.reads().failing = None;
             if received < buffers.len() {
-                ready.clear_ready(); // unless an event came since
+                ready.clear_ready(); // has no effect if a newer event has arrived
             }
             if received > 0 {
                 return Poll::Ready(Ok(received));
@@ -197,14 +204,15 @@ fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>
     AsyncFd::with_interest(socket, interest)
 }
 
-/// Waits for one task until the socket takes datagrams again.
+/// The state with which one task waits until the socket is writable.
 struct Poller {
     socket: Arc<Datagrams>,
     waiting: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl UdpPoller for Poller {
-    /// Asked before every send: the usual answer costs no future. Never an error, which would end the connection's task.
+    /// Polls whether the socket is writable. quinn calls this before every send, so the common case allocates
+    /// no future. Never returns an error, because that would stop the connection's task.
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<io::Result<()>> {
         if self.waiting.is_none() && !self.socket.is_full.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(()));
@@ -279,7 +287,7 @@ mod tests {
             );
             socket.connect(there).expect("an address");
             drop(other);
-            socket.send(b"x").expect("nobody has refused yet"); // the refusal waits for the next read
+            socket.send(b"x").expect("nobody has refused yet"); // the next read reports the refusal
             let socket = Datagrams::new(socket).expect("registered");
             let other = UdpSocket::bind(there).expect("it was free a moment ago");
             other.send_to(&[7], here).expect("sent");

@@ -1,27 +1,27 @@
-//! What a transport tells about its links. Figures and words only.
+//! Defines the link states and statistics that the transport reports.
 
 use crate::refusal::PeerRejection;
 use multiraft::NodeId;
 use std::fmt;
 use std::time::Duration;
 
-/// Where the link to a peer stands.
+/// The state of the link to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkState {
-    /// The peer has the lower id: it dials.
+    /// This node is waiting for the peer to dial, because the peer has the lower ID.
     Awaited,
-    /// We dial for the first time.
+    /// This node is making its first dial attempt.
     Dialing,
-    /// Both sides have said hello.
+    /// The link is established, and both sides have exchanged hello messages.
     Up {
-        /// Who dialed.
+        /// The node that opened the connection.
         dialer: NodeId,
         /// The peer's incarnation.
         incarnation: u64,
     },
-    /// The last link or attempt ended; another attempt follows.
+    /// The last link was lost or the last dial attempt failed. Another attempt will follow.
     Down {
-        /// How.
+        /// A description of why the link was lost or the attempt failed.
         reason: String,
     },
 }
@@ -53,55 +53,56 @@ impl fmt::Display for LinkState {
     }
 }
 
-/// One lane's figures.
+/// Statistics of one lane to one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LaneStats {
-    /// Frames that wait now.
+    /// The number of frames currently queued.
     pub queued_frames: usize,
-    /// Their bytes.
+    /// The total size of the queued frames, in bytes.
     pub queued_bytes: usize,
-    /// Frames handed to the connection.
+    /// The number of frames written to the connection.
     pub sent: u64,
-    /// Frames received.
+    /// The number of frames received.
     pub received: u64,
-    /// Frames dropped because the queue was full or the frame too long.
+    /// The number of frames dropped because the queue was full or the frame was too long.
     pub dropped: u64,
-    /// Frames dropped because no link was up, or lost in the queue with their link.
+    /// The number of frames dropped because no link was up, or because the link was lost while they were
+    /// queued.
     pub unlinked: u64,
 }
 
-/// The figures of the link to one peer. Counters cover all links to it since the start.
+/// Statistics of the link to one peer. The counters cover all links to that peer since the transport started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkStats {
-    /// The peer.
+    /// The ID of the peer.
     pub peer: NodeId,
-    /// Where it is dialed.
+    /// The address at which this node dials the peer.
     pub address: String,
-    /// Where the link stands.
+    /// The current state of the link.
     pub state: LinkState,
-    /// Smoothed round trip; zero while down.
+    /// The smoothed round-trip time, or zero while the link is down.
     pub rtt: Duration,
-    /// UDP payload bytes sent.
+    /// The number of UDP payload bytes sent.
     pub sent_bytes: u64,
-    /// UDP payload bytes received.
+    /// The number of UDP payload bytes received.
     pub received_bytes: u64,
-    /// Packets sent.
+    /// The number of packets sent.
     pub sent_packets: u64,
-    /// Packets sent and lost.
+    /// The number of sent packets that were lost.
     pub lost_packets: u64,
-    /// Links that came up after the first, renewals not counted.
+    /// The number of links established after the first one, excluding renewals.
     pub reconnects: u64,
-    /// Links that replaced a living one, for new certificates or because it was old.
+    /// The number of times that a live link was replaced because of its age or for new certificates.
     pub renewals: u64,
-    /// The wire version agreed on; zero while down.
+    /// The negotiated wire version, or zero while the link is down.
     pub wire: u16,
-    /// The control lane.
+    /// Statistics of the control lane, which carries votes and heartbeats.
     pub control: LaneStats,
-    /// The entries lane.
+    /// Statistics of the entries lane, which carries Raft appends.
     pub entries: LaneStats,
-    /// Calls to the peer without an answer.
+    /// The number of unanswered calls to the peer.
     pub calls: usize,
-    /// Their bytes.
+    /// The total payload size of the unanswered calls, in bytes.
     pub calls_bytes: usize,
 }
 

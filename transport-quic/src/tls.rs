@@ -1,4 +1,4 @@
-//! Builds the endpoint: socket, keys, TLS and QUIC settings. Decides nothing at run time.
+//! Builds the QUIC endpoint with its socket, keys, and TLS and QUIC settings.
 
 use crate::congestion::Bounded;
 use crate::identity::Credentials;
@@ -27,12 +27,13 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-/// ALPN of connections between nodes.
+/// The ALPN protocol name for connections between nodes.
 pub const ALPN_PEER: &[u8] = b"flotilla-peer/1";
-/// ALPN of clients' connections.
+/// The ALPN protocol name for client connections.
 pub const ALPN_CLIENT: &[u8] = b"flotilla/1";
 
-/// Starts the endpoint on the current runtime, with this socket or else one that is bound here.
+/// Starts the endpoint on the current runtime. Uses the socket `given` if there is one, and otherwise binds
+/// `config.listen`.
 pub(crate) fn endpoint(
     config: &Config,
     given: Option<UdpSocket>,
@@ -52,7 +53,8 @@ pub(crate) fn endpoint(
     Ok((endpoint.map_err(listen)?, socket))
 }
 
-/// How we dial other nodes. Session resumption is off: a resumed session does not check certificates again.
+/// Builds the configuration for outgoing connections to other nodes. Session resumption is disabled, because
+/// a resumed session does not verify certificates again.
 pub(crate) fn dialing(credentials: &Credentials, options: &Options) -> Result<ClientConfig, StartError> {
     let builder = rustls::ClientConfig::builder_with_provider(crypto()).with_protocol_versions(&[&TLS13]);
     let builder = builder.map_err(tls)?.with_root_certificates(roots(credentials)?);
@@ -67,7 +69,8 @@ pub(crate) fn dialing(credentials: &Credentials, options: &Options) -> Result<Cl
     Ok(config)
 }
 
-/// How others may connect to us. No session can be resumed here either.
+/// Builds the configuration for incoming connections from nodes and clients, with session resumption
+/// disabled.
 pub(crate) fn accepting(credentials: &Credentials, options: &Options) -> Result<ServerConfig, StartError> {
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::new(roots(credentials)?), crypto()).build();
@@ -108,8 +111,11 @@ fn tls(error: impl std::fmt::Display) -> StartError {
     StartError::Tls(error.to_string())
 }
 
-/// The connection-wide receive window stays unlimited: streams are few and bounded, and a stream that nobody
-/// reads would otherwise block the lanes. Fairness stays on, because switching it off breaks priorities.
+/// Builds the QUIC transport settings for all connections.
+///
+/// The connection-wide receive window is unlimited, because a stream that is not read would otherwise block
+/// the lanes. Memory stays bounded, because there are few streams and each has its own window. Send fairness
+/// stays enabled, because disabling it breaks stream priorities.
 fn transport(congestion: Congestion) -> TransportConfig {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(PACKET_BYTES_MAX);
@@ -148,7 +154,8 @@ fn factory(congestion: Congestion) -> Arc<dyn ControllerFactory + Send + Sync> {
     }
 }
 
-/// Without it every second packet is acknowledged, which costs as many datagrams as a request and its answer.
+/// Builds the settings for delayed acknowledgements. By default every second packet is acknowledged, which
+/// costs as many datagrams as a request and its response.
 fn ack_frequency() -> AckFrequencyConfig {
     let mut config = AckFrequencyConfig::default();
     config
@@ -157,9 +164,11 @@ fn ack_frequency() -> AckFrequencyConfig {
     config
 }
 
-/// Keys that survive a restart: with them our next process answers packets of the last one with a reset, and
-/// peers redial at once instead of after the idle timeout. Both are needed: packets with foreign ids are not
-/// even looked at.
+/// Builds the endpoint configuration, with keys derived from `secret` so that they survive a restart.
+///
+/// A restarted node can then answer packets for its previous process with a stateless reset, and peers redial
+/// immediately instead of after the idle timeout. Both the reset key and the connection ID key are needed,
+/// because quinn ignores packets whose connection ID it could not have generated.
 fn endpoint_config(secret: &[u8; 32]) -> EndpointConfig {
     let reset_key = derive(secret, b"flotilla reset key");
     let cid_key = derive(secret, b"flotilla connection id key");
@@ -173,10 +182,10 @@ fn endpoint_config(secret: &[u8; 32]) -> EndpointConfig {
     config
 }
 
-/// A number that no other process has.
+/// Returns a random number that distinguishes this process from all others.
 pub(crate) fn random_number() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| tls("the system has no random numbers"))?;
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| tls("cannot get random numbers from the system"))?;
     Ok(u64::from_be_bytes(bytes))
 }
 

@@ -1,5 +1,6 @@
-//! The transport of one node: what its owner configures, calls and is called with. Links come and go below
-//! (`dial.rs`, `accept.rs`, `link.rs`).
+//! Defines [`Transport`], its configuration, and the traits through which it delivers incoming messages.
+//!
+//! `dial.rs`, `accept.rs` and `link.rs` establish and run the individual links.
 
 use crate::accept;
 use crate::bulk::{self, BulkRoom, BulkStats};
@@ -29,33 +30,39 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-/// What a transport needs to know.
+/// The configuration for starting a [`Transport`].
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Our certificate, its key and the CA. Their names say which node of which cluster we are.
+    /// This node's certificate and private key, and the CA. The names in the certificates determine the node
+    /// ID and the cluster ID.
     pub credentials: Credentials,
-    /// This process's incarnation, from the store. A peer takes the higher one for the living one.
+    /// The incarnation of this process, a durable counter from the store that increases with every start.
+    /// Peers treat the process with the higher incarnation as the current one.
     pub incarnation: u64,
-    /// Where to listen, for nodes and clients alike. Port 0 takes a free one.
+    /// The UDP address on which to accept both nodes and clients. Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// The other nodes and where they listen (`host:port`, resolved at each dial). Our own entry is ignored.
+    /// The addresses of the other nodes as `host:port`, which are resolved for every dial attempt. An entry
+    /// for this node is ignored.
     pub peers: BTreeMap<NodeId, String>,
-    /// Random, secret, and the same across restarts of this node: lets peers notice a restart at once.
+    /// A random secret that must stay the same across restarts of this node. It lets peers detect a restart
+    /// immediately.
     pub secret: [u8; 32],
-    /// What this node says of itself to the others' [`Gate`]s, at most [`INTRODUCTION_BYTES_MAX`](crate::limits::INTRODUCTION_BYTES_MAX) bytes.
+    /// Application data that this node sends to the [`Gate`] of each peer. It must not exceed
+    /// [`INTRODUCTION_BYTES_MAX`](crate::limits::INTRODUCTION_BYTES_MAX) bytes.
     pub introduction: Vec<u8>,
-    /// What may be tuned.
+    /// The tunable settings of the transport.
     pub options: Options,
 }
 
-/// What may be tuned. Everything else is a constant in [`limits`](crate::limits).
+/// The tunable settings of a transport. All other settings are constants in [`limits`](crate::limits).
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// A link this old is dialed anew, give or take a tenth.
+    /// The age at which a link is replaced by a new connection, with a jitter of 10 % in either direction.
     pub redial_interval: Duration,
-    /// How the sending rate follows losses.
+    /// The congestion control algorithm.
     pub congestion: Congestion,
-    /// Bytes per second that all bulk streams of this node may send together: leave the links room for the rest.
+    /// The limit on the combined sending rate of this node's bulk streams, in bytes per second. Set it low
+    /// enough to leave bandwidth for other traffic.
     pub bulk_bytes_per_second: u64,
 }
 
@@ -69,77 +76,101 @@ impl Default for Options {
     }
 }
 
-/// How the sending rate follows losses.
+/// A congestion control algorithm for QUIC connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Congestion {
-    /// Takes every loss for congestion: right in a data centre, and the default.
+    /// CUBIC, which treats every packet loss as congestion. It suits a data centre and is the default.
     #[default]
     Cubic,
-    /// Follows delay and delivery rate instead: 35 times as fast over long lines that lose packets (59 instead of
-    /// 1.7 MB/s at 1 % loss and 10 ms), slower on a good one. Experimental in the QUIC library.
+    /// BBR, which reacts to delay and delivery rate instead of loss. It is 35 times as fast on long paths
+    /// that lose packets (59 instead of 1.7 MB/s at 1 % loss and 10 ms), but slower on a good path. It is
+    /// experimental in quinn.
     Bbr,
 }
 
-/// Takes frames. Called on network threads: must not block, must not wait for one group.
+/// Receives frames and link events from the transport. Its methods run on network threads, so they must not
+/// block or wait for any one Raft group.
 pub trait FrameSink: Send + Sync {
-    /// A frame from a lane of `from`, in the order sent on that lane while a link lives. A slice of it pins
-    /// the whole frame or 64 KiB, whichever is more: copy what is kept.
+    /// Handles a frame from node `from`. The frames of one lane arrive in order for as long as the link is
+    /// up.
+    ///
+    /// A slice of `frame` keeps the whole frame or 64 KiB in memory, whichever is more. Copy any part that
+    /// you keep.
     fn deliver(&self, from: NodeId, frame: Bytes);
 
-    /// The link to `peer` came up ([`LinkState::Up`]) or was lost ([`LinkState::Down`]). A replaced link is
-    /// lost and up again. Failed attempts are not told. Must not call the transport.
+    /// Reports that the link to `peer` came up ([`LinkState::Up`]) or was lost ([`LinkState::Down`]).
+    ///
+    /// A link that is replaced after a restart or a loss is reported as down and then up. Renewals of a live
+    /// link and failed dial attempts are not reported. This method must not call the transport.
     fn link_changed(&self, peer: NodeId, state: &LinkState) {
         let _ = (peer, state);
     }
 
-    /// A lane to `peer` is full, and a frame was dropped: the first since its writer last kept up. Called on the
-    /// sender's thread. The groups that sent may take the peer for unreachable until it answers again.
+    /// Reports that a lane to `peer` was full and dropped a frame. It is called only for the first overflow
+    /// since the lane's queue was last empty, and runs on the sender's thread.
+    ///
+    /// The sending groups may treat the peer as unreachable until it responds again.
     fn lane_full(&self, peer: NodeId, lane: Lane) {
         let _ = (peer, lane);
     }
 }
 
-/// Takes calls of other nodes. Called on network threads: must not block.
+/// Receives calls from other nodes. Its method runs on network threads and must not block.
 pub trait CallSink: Send + Sync {
-    /// Node `from` asks; the answer may come later and from any thread.
+    /// Handles a request from node `from`. The `reply` can be sent later and from any thread.
     fn call(&self, from: NodeId, payload: Bytes, reply: Reply);
 }
 
-/// Who is behind a client connection.
+/// The identity and address of a connected client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// The name in its certificate.
+    /// The name in the client's certificate.
     pub name: CertifiedName,
-    /// Where it called from.
+    /// The address from which the client connected.
     pub address: SocketAddr,
 }
 
-/// Takes requests of clients. Called on network threads: must not block.
+/// Receives requests from clients. Its method runs on network threads and must not block.
 pub trait ClientSink: Send + Sync {
-    /// A client asks; the answer may come later and from any thread.
+    /// Handles a request from `client`. The `reply` can be sent later and from any thread.
     fn call(&self, client: &Arc<Client>, payload: Bytes, reply: Reply);
 }
 
-/// Judges other nodes by more than their certificates.
+/// An admission check that decides whether a node with a valid certificate may connect.
 pub trait Gate: Send + Sync {
-    /// Whether the process that says this of itself may speak for `node`; if not, why: both sides hear it. Asked by both
-    /// sides of every connection, on network threads: it may write a small file, and not do more.
+    /// Decides whether the process with this `incarnation` and `introduction` may act as `node`.
+    ///
+    /// Both sides of a link call this method, on a network thread. It may write a small file, but must not
+    /// block for longer.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for refusing the process, which is reported on both sides.
     fn admit(&self, node: NodeId, incarnation: u64, introduction: &[u8]) -> Result<(), String>;
 
-    /// A node of the cluster called that is no peer here, and was refused. It will call again: whoever knows where to ask
-    /// for new nodes may do so now. Must not block.
+    /// Reports that a connection from `node` was refused, because it belongs to the cluster but is not a peer
+    /// here.
+    ///
+    /// The node will retry, so an implementation can use this call to refresh its list of members. It must
+    /// not block.
     fn unknown(&self, node: NodeId) {
         let _ = node;
     }
 
-    /// Why a node that is no peer here never will be again; None: it may be, once this process is told of it. It hears the reason, and
-    /// must end.
+    /// Returns the reason why `node`, which is not a peer here, is permanently banned. The node receives the
+    /// reason and must exit. Returns `None` if the node may still be added as a peer.
     fn banned(&self, node: NodeId) -> Option<String> {
         let _ = node;
         None
     }
 
-    /// The same as [`admit`](Gate::admit), with the random number that tells the process from others of its incarnation.
+    /// Decides whether a process may act as `node`, given also the random number `process` that distinguishes
+    /// it from other processes with the same incarnation. The default implementation calls
+    /// [`admit`](Gate::admit).
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for refusing the process, which is reported on both sides.
     fn admit_process(
         &self,
         node: NodeId,
@@ -151,19 +182,21 @@ pub trait Gate: Send + Sync {
         self.admit(node, incarnation, introduction)
     }
 
-    /// This process was refused, because an older one of `node` runs: its disk is a copy. Must not block for long.
+    /// Reports that a process of `node` was refused because an older process of that node is still running.
+    /// The disk of the refused process is therefore a copy. This method must not block for long.
     fn copied(&self, node: NodeId, incarnation: u64, process: u64, introduction: &[u8]) {
         let _ = (node, incarnation, process, introduction);
     }
 
-    /// The same as [`unknown`](Gate::unknown), with what the node says of itself.
+    /// Reports that a connection from `node` was refused because it is not a peer here, and passes on its
+    /// `introduction`. The default implementation calls [`unknown`](Gate::unknown).
     fn stranger(&self, node: NodeId, introduction: &[u8]) {
         let _ = introduction;
         self.unknown(node);
     }
 }
 
-/// Admits everyone.
+/// A [`Gate`] that admits every node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenGate;
 
@@ -173,82 +206,83 @@ impl Gate for OpenGate {
     }
 }
 
-/// Where everything that arrives goes.
+/// The handlers to which a transport delivers incoming traffic.
 #[derive(Clone)]
 pub struct Sinks {
-    /// Frames of the lanes.
+    /// The handler for frames and link events.
     pub frames: Arc<dyn FrameSink>,
-    /// Calls of other nodes.
+    /// The handler for calls from other nodes.
     pub calls: Arc<dyn CallSink>,
-    /// Requests of clients.
+    /// The handler for client requests.
     pub clients: Arc<dyn ClientSink>,
-    /// Bulk streams.
+    /// The handler for incoming bulk streams.
     pub bulk: Arc<dyn BulkSink>,
-    /// Judges who may link.
+    /// The admission check for other nodes.
     pub gate: Arc<dyn Gate>,
 }
 
-/// Why a transport did not start.
+/// The reason why a transport failed to start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The certificate is a client's.
-    #[error("a node needs a node certificate, this one was made for {0}")]
+    /// The configured certificate is a client certificate.
+    #[error("a node needs a node certificate, but this one was issued for {0}")]
     NotANode(CertifiedName),
-    /// The TLS library refused the credentials.
+    /// The TLS library rejected the credentials.
     #[error("the certificates cannot be used: {0}")]
     Tls(String),
-    /// The socket could not be had.
+    /// The UDP socket could not be bound or set up.
     #[error("cannot listen on {address}/udp: {source}")]
     Listen {
-        /// The address asked for.
+        /// The configured listen address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// Why new certificates were not taken. The old ones stay in use.
+/// The reason why new certificates were rejected. The old certificates stay in use.
 #[derive(Debug, Error)]
 pub enum RenewError {
-    /// They name somebody else.
-    #[error("the new certificate was made for {0}, this is node {1}")]
+    /// The new certificate names a different node or a client. Holds that name and this node's ID.
+    #[error("the new certificate was issued for {0}, but this is node {1}")]
     OtherName(CertifiedName, u64),
-    /// Their CA stands for another cluster.
-    #[error("the new CA stands for cluster {0}, this node belongs to {1}")]
+    /// The new CA belongs to a different cluster. Holds that cluster's ID and this node's cluster ID.
+    #[error("the new CA belongs to cluster {0}, but this node belongs to {1}")]
     OtherCluster(ClusterId, ClusterId),
-    /// The TLS library refused them.
+    /// The TLS library rejected the new certificates.
     #[error("{0}")]
     Unusable(#[from] StartError),
 }
 
-/// Counters of the whole transport, since its start.
+/// Statistics of the whole transport since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransportStats {
-    /// Client connections open now.
+    /// The number of currently open client connections.
     pub clients: u64,
-    /// Connections refused, here and by other sides.
+    /// The number of connections refused by this node and by remote sides.
     pub refusals: Refusals,
-    /// Connections ended because the other side broke the protocol.
+    /// The number of connections closed because the remote side violated the protocol.
     pub violations: u64,
-    /// Bulk streams.
+    /// Statistics of the bulk streams.
     pub bulk: BulkStats,
 }
 
-/// The transport of one node. See the crate's documentation.
+/// The QUIC endpoint of one node, which maintains the links to its peers and serves its clients. The [crate
+/// documentation](crate) lists its guarantees.
 pub struct Transport {
     shared: Arc<Shared>,
 }
 
-/// What all tasks of a transport share.
+/// The state that all tasks of a transport share.
 pub(crate) struct Shared {
     pub(crate) us: Identity,
     pub(crate) options: Options,
     pub(crate) endpoint: Endpoint,
-    /// What the endpoint reads and writes.
+    /// The UDP socket under `endpoint`.
     socket: Arc<Datagrams>,
-    /// Why there is no network any more.
+    /// The reason why the socket was lost permanently, or `None` while it is in use.
     lost: watch::Sender<Option<String>>,
-    /// How we dial, under which version of our certificates.
+    /// The configuration for outgoing connections. It changes when the certificates are renewed.
     pub(crate) dialing: watch::Sender<Dialing>,
     pub(crate) sinks: Sinks,
     pub(crate) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
@@ -261,10 +295,10 @@ pub(crate) struct Shared {
     handle: Handle,
 }
 
-/// Our side of a handshake when we dial.
+/// The configuration for outgoing connections, with the version of the certificates that it uses.
 pub(crate) struct Dialing {
     config: ClientConfig,
-    /// Grows with every renewal of our certificates.
+    /// A counter that increases with every renewal of this node's certificates.
     pub(crate) version: u64,
 }
 
@@ -277,13 +311,13 @@ impl Shared {
             .cloned()
     }
 
-    /// How to dial now, and under which version of our certificates.
+    /// Returns the current configuration for outgoing connections and the version of its certificates.
     pub(crate) fn dialing(&self) -> (ClientConfig, u64) {
         let dialing = self.dialing.borrow();
         (dialing.config.clone(), dialing.version)
     }
 
-    /// How many peers stand before this one.
+    /// Returns the number of peers whose ID is lower than `id`.
     pub(crate) fn position(&self, id: NodeId) -> u32 {
         let peers = self.peers.read().expect("no code that holds it panics");
         u32::try_from(peers.range(..id).count()).unwrap_or(u32::MAX)
@@ -293,25 +327,48 @@ impl Shared {
         *self.stop.borrow()
     }
 
-    /// The endpoint has ended. It does so when it is told to, and when its socket is lost.
+    /// Handles the closing of the endpoint. Unless the transport is stopping, the socket was lost, so this
+    /// logs and publishes the error.
     pub(crate) fn endpoint_ended(&self) {
         if !self.stopping() {
             let why = self.socket.fault();
-            let why = why.unwrap_or_else(|| "the QUIC endpoint has ended".to_owned());
-            tracing::error!(%why, "the QUIC port is lost: no node and no native client can be reached");
+            let why = why.unwrap_or_else(|| "the QUIC endpoint has closed".to_owned());
+            tracing::error!(%why, "the QUIC port has failed: cannot communicate with nodes or native clients");
             self.lost.send_replace(Some(why));
         }
     }
 }
 
 impl Transport {
-    /// Binds the socket and starts linking to the peers. All tasks run on `handle`'s runtime, which should
-    /// not be the one that does the node's other work.
+    /// Binds the socket and starts connecting to the peers.
+    ///
+    /// All tasks run on the runtime of `handle`, which should not be the one that does the node's other work.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the certificate is not a node certificate, the TLS library rejects the
+    /// credentials, or the socket cannot be bound.
+    ///
+    /// # Panics
+    ///
+    /// Panics if [`Config::introduction`] is longer than [`INTRODUCTION_BYTES_MAX`], or if the runtime has no
+    /// I/O driver.
     pub fn start(config: Config, handle: &Handle, sinks: Sinks) -> Result<Arc<Transport>, StartError> {
         Transport::begin(config, None, handle, sinks)
     }
 
-    /// The same with a UDP socket that is bound already; [`Config::listen`] has no effect.
+    /// Starts a transport like [`start`](Transport::start), but on a UDP socket that is already bound.
+    /// [`Config::listen`] has no effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the certificate is not a node certificate, the TLS library rejects the
+    /// credentials, or the socket cannot be set up.
+    ///
+    /// # Panics
+    ///
+    /// Panics if [`Config::introduction`] is longer than [`INTRODUCTION_BYTES_MAX`], or if the runtime has no
+    /// I/O driver.
     pub fn start_on(
         socket: UdpSocket,
         config: Config,
@@ -331,7 +388,10 @@ impl Transport {
             return Err(StartError::NotANode(config.credentials.name));
         };
         let said = config.introduction.len();
-        assert!(said <= INTRODUCTION_BYTES_MAX, "an introduction of {said} bytes");
+        assert!(
+            said <= INTRODUCTION_BYTES_MAX,
+            "introduction too long: {said} bytes"
+        );
         let _entered = handle.enter();
         let (endpoint, socket) = tls::endpoint(&config, socket)?;
         let shared = Arc::new(Shared {
@@ -371,13 +431,15 @@ impl Transport {
         Ok(transport)
     }
 
-    /// Why nothing is received now: the system gives nothing but errors. None: the port works.
+    /// Returns the socket's error if reads keep failing or the socket is lost. Returns `None` if the socket
+    /// works.
     pub fn fault(&self) -> Option<String> {
         let lost = self.shared.lost.borrow().clone();
         lost.or_else(|| self.shared.socket.fault())
     }
 
-    /// Returns when the port is lost for good, with the reason: only a new transport helps then.
+    /// Returns a future that completes with the reason when the socket is lost permanently. The only way to
+    /// recover is to start a new transport.
     pub fn lost(&self) -> impl Future<Output = String> + Send + use<> {
         let mut lost = self.shared.lost.subscribe();
         async move {
@@ -392,17 +454,22 @@ impl Transport {
         }
     }
 
-    /// This node's id.
+    /// Returns this node's ID.
     pub fn node(&self) -> NodeId {
         self.shared.us.node
     }
 
-    /// Where the transport listens.
+    /// Returns the address on which the transport listens.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the operating system cannot report the socket's address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.shared.endpoint.local_addr()
     }
 
-    /// Adds a node, or tells where a known one listens now (used from the next dial on).
+    /// Adds a peer and starts connecting to it. If the peer is already known, updates its address for future
+    /// dial attempts. Does nothing for this node's own ID.
     pub fn set_peer(&self, id: NodeId, address: String) {
         if id == self.shared.us.node {
             return;
@@ -418,7 +485,8 @@ impl Transport {
             .spawn(dial::keep_linked(self.shared.clone(), peer));
     }
 
-    /// Forgets a node: its link closes, which it is told, and no other is made or taken until it is added again.
+    /// Removes a peer and closes its link with a reason that the peer receives. No link to it is dialed or
+    /// accepted until it is added again.
     pub fn remove_peer(&self, id: NodeId) {
         let removed = self
             .shared
@@ -431,8 +499,15 @@ impl Transport {
         }
     }
 
-    /// Uses new certificates of the same node of the same cluster: at once for new connections, those of clients
-    /// too; links are dialed anew one after the other, and lose nothing by it. On an error nothing changes.
+    /// Switches to new certificates for the same node and cluster.
+    ///
+    /// New connections, including those of clients, use them immediately. Existing links are replaced one
+    /// after another without losing messages.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the certificates name another node or cluster, or if the TLS library rejects them.
+    /// The old certificates then stay in use.
     pub fn renew(&self, credentials: &Credentials) -> Result<(), RenewError> {
         let us = &self.shared.us;
         if credentials.name != CertifiedName::Node(us.node) {
@@ -451,8 +526,11 @@ impl Transport {
         Ok(())
     }
 
-    /// Asks `to`. One queue operation and a wake-up: cheap from any thread. `done` runs once, on a network
-    /// thread, or on this one when the call is not sent; it must not block.
+    /// Sends a request to node `to`, and passes the reply or an error to `done`.
+    ///
+    /// This costs one queue operation and a wake-up, so it is cheap from any thread. `done` runs exactly once
+    /// and must not block. It runs on a network thread, or on the current thread if the request is rejected
+    /// immediately.
     pub fn call(
         &self,
         to: NodeId,
@@ -469,12 +547,12 @@ impl Transport {
         }
     }
 
-    /// True when a link to `peer` is up.
+    /// Returns `true` if a link to `peer` is up.
     pub fn is_up(&self, peer: NodeId) -> bool {
         self.shared.peer(peer).is_some_and(|peer| peer.link().is_some())
     }
 
-    /// Waits until a link to `peer` is up. Pends forever for an unknown peer.
+    /// Waits until a link to `peer` is up. Never returns if the peer is unknown.
     pub async fn up(&self, peer: NodeId) {
         match self.shared.peer(peer) {
             Some(peer) => peer.up().await,
@@ -482,18 +560,18 @@ impl Transport {
         }
     }
 
-    /// Tells every change of the state of the link to `peer`; None for an unknown peer.
+    /// Returns a receiver that observes the state of the link to `peer`, or `None` if the peer is unknown.
     pub fn watch(&self, peer: NodeId) -> Option<watch::Receiver<LinkState>> {
         Some(self.shared.peer(peer)?.watch())
     }
 
-    /// The state and counters of every link, by node id.
+    /// Returns the state and counters of the link to each peer, ordered by node ID.
     pub fn links(&self) -> Vec<LinkStats> {
         let peers = self.shared.peers.read().expect("no code that holds it panics");
         peers.values().map(|peer| peer.stats()).collect()
     }
 
-    /// Counters of the transport.
+    /// Returns the statistics of the whole transport.
     pub fn stats(&self) -> TransportStats {
         TransportStats {
             clients: (CLIENTS_MAX - self.shared.clients.available_permits()) as u64,
@@ -503,8 +581,8 @@ impl Transport {
         }
     }
 
-    /// Closes every connection, fails every call, and returns when the other sides know or a moment has
-    /// passed.
+    /// Closes all connections and fails all unanswered calls. Returns when the remote sides have been
+    /// notified, or after two seconds at most.
     pub async fn shutdown(&self) {
         self.stop();
         let peers: Vec<_> = {
@@ -518,7 +596,7 @@ impl Transport {
             self.shared.endpoint.wait_idle().await;
         };
         if tokio::time::timeout(GOODBYE_TIMEOUT, quiet).await.is_err() {
-            tracing::debug!("some peers did not confirm the end of their connections");
+            tracing::debug!("some peers did not confirm that their connections closed");
         }
     }
 

@@ -1,9 +1,14 @@
-//! Two processes of one node: a newer one takes the place of an older one only when that is gone. Otherwise a copy of a running
-//! node's disk, started by mistake, would cut the original off, for its incarnation is higher.
+//! Prevents a copy of a running node from replacing the original.
 //!
-//! A process that calls from the address of the one before is its successor: no two processes can listen there. One that calls
-//! from elsewhere waits until the older one has answered over its link, which shows that the newcomer is a copy, or until that
-//! link has ended. Without a link, this node first looks for a process at the known address.
+//! A newer process of a node may replace an older one only after the older one has exited. Otherwise a copy
+//! of a running node's disk that is started by mistake would disconnect the original, because its incarnation
+//! is higher.
+//!
+//! A process that connects from the same address as the previous one is its successor, because two processes
+//! cannot listen on one address. A process that connects from another address must wait while this node
+//! probes the older process over its link. A reply proves that the new process is a copy. If the link closes
+//! instead, the new process is accepted. If there is no link, this node first dials the known address to look
+//! for an older process.
 
 use crate::dial;
 use crate::hello::Hello;
@@ -15,13 +20,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
-/// Links the process that lives where the node is known to be, if a newcomer calls from another place: this node may have been
-/// restarted itself, and have no link yet that tells who was there first.
+/// Dials the peer's known address if there is no link and a new process connects from a different address.
+/// This node may have just restarted, and then has no link that shows whether an older process of the peer is
+/// still running.
 pub(crate) async fn look_where_known(shared: &Arc<Shared>, peer: &Arc<Peer>, theirs: &Hello, at: SocketAddr) {
     if peer.link().is_some() || peer.was_linked(Process::of(theirs)) {
         return;
     }
-    // Where both call from other addresses than they are known by, each would call back for ever.
+    // Allow only one check at a time. If both nodes connect from addresses other than their known ones, each
+    // would otherwise dial the other back forever.
     let Ok(_looking) = peer.looking.try_lock() else {
         return;
     };
@@ -29,20 +36,22 @@ pub(crate) async fn look_where_known(shared: &Arc<Shared>, peer: &Arc<Peer>, the
         let address = peer.address();
         let known = tokio::net::lookup_host(&address).await;
         if !known.is_ok_and(|mut known| known.any(|known| same(known, at))) {
-            // Without a link the newcomer is judged by itself.
+            // If the dial fails, there is no link to compare with, and the new process is checked on its own.
             let _ = dial::dial(shared, peer, 0).await;
         }
     };
-    // Nobody answers there: the node has moved.
+    // A timeout means that no process answers at the known address, so the node has moved.
     let _ = timeout(TWIN_TIMEOUT, look).await;
 }
 
-/// An IPv4 address looks different on a socket for both families.
+/// Returns `true` if the addresses are equal. A dual-stack socket reports an IPv4 address in its IPv6-mapped
+/// form, so both are normalized first.
 fn same(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && one.ip().to_canonical() == other.ip().to_canonical()
 }
 
-/// Whether the node may be spoken for by this process, which calls from, or answers at, this address.
+/// Checks whether the process that sent the hello `theirs` from the address `at` may act as `peer`. Probes
+/// any older process that still has a link, and then calls the gate.
 pub(crate) async fn admit(
     shared: &Shared,
     peer: &Peer,
@@ -60,12 +69,12 @@ pub(crate) async fn admit(
             () = older.calls.probe() => {
                 shared.sinks.gate.copied(id, theirs.incarnation, theirs.process, &theirs.introduction);
                 let why = format!(
-                    "node {} runs already: its start {} answers at {}, so start {} is that of a copy of its disk; {MUST_END}",
+                    "node {} is already running: incarnation {} responds at {}, so incarnation {} uses a copy of its disk; {MUST_END}",
                     id.0, older.process.incarnation, older.connection.remote_address(), newcomer.incarnation
                 );
                 return Err(Declined::DuplicateNode(why));
             }
-            // pace: the newcomer calls again; a link on which nothing answers ends by itself.
+            // pace: the new process will retry, and an unresponsive link times out by itself.
             () = sleep(TWIN_TIMEOUT) => return Err(Declined::Contested),
         }
     }

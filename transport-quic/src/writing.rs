@@ -1,34 +1,36 @@
-//! The one loop that writes a queue to a stream: frames of a lane, calls, replies. What waits is taken at once
-//! and written at once; nobody who queues ever waits for it.
+//! Implements the loop that writes a queue of frames, calls or replies to a stream.
+//!
+//! The loop takes queued messages as soon as they are available and writes them in batches. Senders never
+//! wait for it.
 
 use crate::framing::{Batch, FrameError, Stream};
 use bytes::Bytes;
 use multiraft::Frame;
 use tokio::sync::Notify;
 
-/// A queue that a stream is fed from.
+/// A queue of outgoing messages for one stream.
 pub(crate) trait Outbound {
-    /// Adds what fits into one write, or nothing when nothing waits.
+    /// Moves queued messages into `batch`, up to the size of one write. Adds nothing if the queue is empty.
     fn take(&self, batch: &mut Vec<Message>) -> More;
 
-    /// Told when the queue stops being empty, or closes.
+    /// Returns the `Notify` that is signalled when the queue becomes non-empty or closes.
     fn wake(&self) -> &Notify;
 }
 
-/// Whether a queue will have something to write again.
+/// Whether a queue can produce more messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum More {
-    /// It may: wait for it.
+    /// More messages may be queued, so the writer should wait for them.
     Later,
-    /// It will not: the stream ends behind what was taken.
+    /// No more messages will be queued, so the writer should finish the stream once the queue is empty.
     Never,
 }
 
-/// What goes behind one length on a stream.
+/// The body of one length-prefixed message on a stream.
 pub(crate) enum Message {
-    /// A frame of a lane, as it is.
+    /// A frame of a lane, which is written unchanged.
     Frame(Frame),
-    /// A call or reply: the number, then the payload.
+    /// A call or a reply, which is written as its request number followed by its payload.
     Numbered(u64, Bytes),
 }
 
@@ -48,7 +50,8 @@ impl Message {
     }
 }
 
-/// Writes until the queue ends, then ends the stream and waits until the other side has everything.
+/// Writes messages from `queue` until it is closed and empty. Then finishes the stream and waits until the
+/// remote side has received everything.
 pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Result<(), FrameError> {
     let mut taken = Vec::new();
     let mut batch = Batch::default();
@@ -63,7 +66,8 @@ pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Resu
         }
         taken.drain(..).for_each(|message| message.put(&mut batch));
         batch.write(&mut stream).await?;
-        // A write is done as soon as quinn has the bytes; let its driver send them before more are gathered.
+        // A write completes as soon as quinn has buffered the bytes. Yield, so that its driver can send them
+        // before the next batch is collected.
         tokio::task::yield_now().await;
     }
     Ok(stream.end().await?)

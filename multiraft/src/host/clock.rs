@@ -1,4 +1,5 @@
-//! The host's clocks: the one place where this crate asks the system for the time.
+//! Provides the monotonic clock and the wall clock for workers. This is the only place where workers get the
+//! time from the operating system.
 
 use crate::types::{Instant, Stamp};
 use crate::worker::Clock;
@@ -6,15 +7,17 @@ use crate::worker::Clock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Monotonic time since this clock was made, and wall time. All threads of a host share one origin. Time during which the machine was
-/// suspended counts, where the system can tell (Linux): what others were promised ends for them meanwhile.
+/// A [`Clock`] that provides wall time, and monotonic time since the clock was created.
+///
+/// All threads of a host share one origin. On Linux, the monotonic time includes periods in which the machine
+/// was suspended, because leases and promises keep expiring on other nodes during those periods.
 #[derive(Clone, Copy, Debug)]
 pub struct HostClock {
     origin: Monotonic,
 }
 
 impl HostClock {
-    /// Begins to count.
+    /// Creates a clock whose monotonic time starts at zero now.
     pub fn new() -> HostClock {
         HostClock {
             origin: Monotonic::now(),
@@ -33,7 +36,8 @@ impl Clock for HostClock {
         Instant(u64::try_from(self.origin.elapsed().as_nanos()).expect("centuries of uptime"))
     }
 
-    /// A wall clock before 1970 counts as 1970: leaders never stamp below the group clock anyway.
+    /// Returns the wall time in milliseconds since 1970. An earlier time is reported as 0, which is harmless
+    /// because leaders never assign a timestamp below the group clock.
     #[expect(clippy::disallowed_methods, reason = "the host owns the clock")]
     fn stamp(&self) -> Stamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -41,14 +45,15 @@ impl Clock for HostClock {
     }
 }
 
-/// Since the machine was started.
+/// A point in monotonic time, measured since the machine booted.
 #[cfg(target_os = "linux")]
 #[derive(Clone, Copy, Debug)]
 struct Monotonic(Duration);
 
 #[cfg(target_os = "linux")]
 impl Monotonic {
-    /// If the system's clock goes back, as where the state of a machine is restored, time goes on here from where it was.
+    /// Returns the current monotonic time. If the system's clock jumps back, for example when a machine's
+    /// state is restored, the returned time continues from its last value.
     fn now() -> Monotonic {
         static AHEAD: AtomicU64 = AtomicU64::new(0);
         static LAST: AtomicU64 = AtomicU64::new(0);
@@ -59,7 +64,7 @@ impl Monotonic {
                 LAST.fetch_max(now, Ordering::SeqCst);
                 return Monotonic(Duration::from_nanos(now));
             }
-            // Whoever sees it first moves it for all.
+            // The first thread that sees the jump increases the offset for all threads.
             let _ = AHEAD.compare_exchange(ahead, ahead + (last - now), Ordering::SeqCst, Ordering::SeqCst);
         }
     }
@@ -69,7 +74,7 @@ impl Monotonic {
     }
 }
 
-/// Nanoseconds.
+/// Returns the nanoseconds since the machine booted, including time spent suspended.
 #[cfg(target_os = "linux")]
 fn since_boot() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);

@@ -1,38 +1,46 @@
-//! Which worker owns which group. As a rule the group's number decides. A group that was split off another one lives on that
-//! one's worker, since its state comes from there. A group never changes its worker while the host runs. After a restart that
-//! finds a checkpoint of the group, its number decides again, so that ranges spread over the workers.
+//! Assigns Raft groups to workers.
+//!
+//! By default, the group ID modulo the number of workers selects the worker. A group that was created by a
+//! split stays on its parent's worker, because its state comes from there. A group never changes its worker
+//! while the host runs. After a restart that finds a checkpoint of the group, its ID selects the worker
+//! again, so that ranges spread over the workers.
 
 use crate::types::GroupId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
-/// The worker that owns a group, unless it was split off another one.
+/// Returns the default worker for `group`, which is its ID modulo `workers`. A group created by a split can
+/// be on another worker, which [`Homes`] tracks.
+///
+/// # Panics
+///
+/// Panics if `workers` is zero.
 pub fn worker_of(group: GroupId, workers: usize) -> usize {
     if workers == 1 {
-        return 0; // every request asks: spare it the division
+        return 0; // avoids a division on every request
     }
     usize::try_from(group.0 % workers as u64).expect("less than a usize")
 }
 
-/// The workers of all groups of a node.
+/// The assignment of a node's groups to its workers.
 #[derive(Debug)]
 pub struct Homes {
     workers: usize,
-    /// Those that do not live where their number says.
+    /// The groups that are not on their default worker, and the worker of each.
     elsewhere: RwLock<BTreeMap<GroupId, usize>>,
-    /// False as long as there is none, so that nobody need look.
+    /// Whether `elsewhere` has any entries. While it is `false`, lookups skip the lock.
     is_mixed: AtomicBool,
 }
 
-/// The same, for several questions in a row.
+/// A view of the worker assignment that takes the read lock only once for several lookups.
 pub(super) struct View<'a> {
     workers: usize,
     elsewhere: Option<RwLockReadGuard<'a, BTreeMap<GroupId, usize>>>,
 }
 
 impl Homes {
-    /// Every group lives where its number says.
+    /// Creates an assignment in which every group is on its default worker.
     pub fn new(workers: usize) -> Homes {
         Homes {
             workers,
@@ -41,7 +49,11 @@ impl Homes {
         }
     }
 
-    /// The worker that owns the group, or would if it lived here.
+    /// Returns the worker that owns `group`, or that would own it if this node had a replica.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the assignment was created with zero workers.
     pub fn of(&self, group: GroupId) -> usize {
         self.view().of(group)
     }
@@ -54,7 +66,11 @@ impl Homes {
         }
     }
 
-    /// The group lives there, and stays.
+    /// Assigns `group` to `worker` permanently.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group was already assigned to a different worker that is not its default one.
     pub fn settle(&self, group: GroupId, worker: usize) {
         if self.of(group) == worker {
             return;

@@ -1,5 +1,7 @@
-//! The way in: frames, requests, completions and orders find the worker that owns their group, and wake it.
-//! Exists before the workers do, so that store and network can be started with it.
+//! Dispatches frames, requests, storage completions and control commands to the worker that owns their group,
+//! and wakes that worker.
+//!
+//! The [`Intake`] is created before the workers, so that the store and the network can be started with it.
 
 use super::clock::HostClock;
 use super::homes::Homes;
@@ -18,25 +20,30 @@ use raft_core::ReadPolicy;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// The way into all workers of a host. Cheap to clone.
+/// The dispatcher that routes events to the inboxes of a host's workers. It is cheap to clone.
 #[derive(Clone)]
 pub struct Intake {
     slots: Arc<[Slot]>,
     homes: Arc<Homes>,
     clock: HostClock,
-    /// Set when the workers start, if their groups may rest.
+    /// The failure detector that receives node heartbeats. It is set when the workers start, if quiescence is
+    /// enabled.
     neighbours: Arc<OnceLock<Arc<Neighbours>>>,
 }
 
 struct Slot {
     sender: InboxSender,
     wakeup: Arc<Wakeup>,
-    /// Until the worker takes it.
+    /// The worker's inbox, which is kept here until the worker starts and takes it.
     inbox: Mutex<Option<Inbox>>,
 }
 
 impl Intake {
-    /// Inboxes for this many workers.
+    /// Creates a dispatcher with one inbox for each of `workers` workers.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `workers` is zero.
     pub fn new(workers: usize, limits: InboxLimits) -> Intake {
         assert!(workers > 0, "a host has at least one worker");
         let clock = HostClock::new();
@@ -58,12 +65,12 @@ impl Intake {
         }
     }
 
-    /// How many workers there are.
+    /// Returns the number of workers.
     pub fn workers(&self) -> usize {
         self.slots.len()
     }
 
-    /// The worker that owns a group.
+    /// Returns the index of the worker that owns `group`.
     pub fn worker_of(&self, group: GroupId) -> usize {
         self.homes.of(group)
     }
@@ -72,25 +79,31 @@ impl Intake {
         &self.homes
     }
 
-    /// Beats go to these from now on.
+    /// Sets the failure detector to which node heartbeats are passed.
     pub(super) fn watch(&self, neighbours: Arc<Neighbours>) {
         let first = self.neighbours.set(neighbours);
         first.expect("an intake serves one host");
     }
 
-    /// The clock all workers share.
+    /// Returns the clock that all workers share.
     pub fn clock(&self) -> HostClock {
         self.clock
     }
 
-    /// Hands over a frame from `from`, as the transport authenticated it. Decodes on the caller's thread. An error
-    /// means that the sender speaks another language or lies: close the link.
+    /// Decodes a frame on the caller's thread and dispatches its contents. `from` must be the sender that the
+    /// transport authenticated.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the frame is malformed or uses an unknown format. The caller should then close the
+    /// link.
     pub fn deliver(&self, from: NodeId, frame: &Bytes) -> Result<(), DecodeError> {
         self.hand_over(from, wire::decode(frame)?);
         Ok(())
     }
 
-    /// Hands over what a node of this process says: see [`RaftNetwork::is_in_process`].
+    /// Dispatches the already decoded contents of a frame from node `from`. Networks within one process use
+    /// this to skip encoding (see [`RaftNetwork::is_in_process`]).
     pub fn hand_over(&self, from: NodeId, contents: Contents) {
         let Contents {
             notices,
@@ -109,7 +122,7 @@ impl Intake {
             self.notify(from, notices);
         }
         if messages.is_empty() {
-            return; // a beat wakes nobody
+            return; // a node heartbeat alone wakes no worker
         }
         if self.slots.len() == 1 {
             return self.slots[0].sender.push(Event::Messages { from, messages });
@@ -127,7 +140,8 @@ impl Intake {
         }
     }
 
-    /// They are few: only what concerns members that are new, or gone.
+    /// Dispatches notices to the workers of their groups. Notices are rare, because they only concern new or
+    /// removed members.
     fn notify(&self, from: NodeId, notices: Vec<Notice>) {
         let mut parts: Vec<Vec<Notice>> = self.slots.iter().map(|_| Vec::new()).collect();
         for notice in notices {
@@ -140,7 +154,8 @@ impl Intake {
         }
     }
 
-    /// Proposes to a group. The ticket is answered once, from the worker's thread or at once from this one.
+    /// Proposes a command to `group`. The `ticket` is answered exactly once, either from the worker's thread
+    /// or immediately from the caller's.
     pub fn propose(&self, group: GroupId, payload: Bytes, ticket: Ticket) {
         self.sender(group).push(Event::Propose {
             group,
@@ -149,12 +164,14 @@ impl Intake {
         });
     }
 
-    /// Reads from a group, linearizably, if its leader is here. Answered as in `propose`.
+    /// Submits a linearizable read to `group`, which succeeds only if its leader is on this node. The
+    /// `ticket` is answered as for [`propose`](Self::propose).
     pub fn read(&self, group: GroupId, query: Bytes, ticket: Ticket) {
         self.read_as(group, query, ReadPolicy::Confirmed, ticket);
     }
 
-    /// Reads from a group. Answered as in `propose`.
+    /// Submits a read with the given consistency `policy` to `group`. The `ticket` is answered as for
+    /// [`propose`](Self::propose).
     pub fn read_as(&self, group: GroupId, query: Bytes, policy: ReadPolicy, ticket: Ticket) {
         self.sender(group).push(Event::Read {
             group,
@@ -164,12 +181,12 @@ impl Intake {
         });
     }
 
-    /// Hands over many requests to one group under one lock and with one wake.
+    /// Submits several requests to one group, locking the inbox and waking the worker only once.
     pub fn submit(&self, group: GroupId, requests: impl IntoIterator<Item = Event>) {
         self.sender(group).push_all(requests);
     }
 
-    /// Gives an order to the worker it concerns; `Stop` concerns all.
+    /// Sends a control command to the worker that owns its group. `Control::Stop` is sent to all workers.
     pub fn order(&self, control: Control) {
         let group = match &control {
             Control::Create(birth) => birth.group,
@@ -186,25 +203,32 @@ impl Intake {
         self.sender(group).push(Event::Control(control));
     }
 
-    /// Frames of entries to `node` were lost before they left: a lane was full.
+    /// Notifies all workers that frames with entries for `node` were dropped before sending, because the lane
+    /// was full.
     pub fn unreachable(&self, node: NodeId) {
         let tell = |slot: &Slot| slot.sender.push(Event::Unreachable(node));
         self.slots.iter().for_each(tell);
     }
 
-    /// Takes the snapshots that other nodes send, for the transport to hand its streams to.
+    /// Returns the sink to which the transport should pass incoming snapshot streams.
     pub fn snapshots(&self, staging: Arc<dyn SnapshotStaging>) -> Snapshots {
         let intake = self.clone();
         Snapshots::new(staging, Arc::new(move |group| intake.sender(group).clone()))
     }
 
-    /// The way into one worker's inbox.
+    /// Returns a sender for the inbox of `worker`.
     pub(super) fn way_into(&self, worker: usize) -> InboxSender {
         self.slots[worker].sender.clone()
     }
 
-    /// What the store reports worker `worker`'s completions to. What waited for the fsync leaves on the store's
-    /// thread, before the worker wakes.
+    /// Returns the sink to which the store reports the completions of `worker`.
+    ///
+    /// The sink sends the messages that were waiting for an fsync directly from the store's thread, before
+    /// the worker wakes.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `worker` is not less than the number of workers.
     pub fn sink(&self, worker: usize, network: Arc<dyn RaftNetwork>) -> Arc<dyn CompletionSink> {
         Arc::new(WorkerSink {
             network,
@@ -212,7 +236,8 @@ impl Intake {
         })
     }
 
-    /// Makes the group's worker take a turn, if only to publish.
+    /// Makes the worker that owns `group` run a turn, even without events, so that it publishes the group's
+    /// status.
     pub(super) fn wake(&self, group: GroupId) {
         self.slots[self.worker_of(group)].wakeup.ring();
     }

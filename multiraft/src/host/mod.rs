@@ -1,5 +1,8 @@
-//! The async shell around workers: one task per worker that sleeps between turns, the way in for everything that
-//! happens, and [`Raft`], the handle to one group. Only this and `node` read clocks and start threads.
+//! Runs workers on threads or Tokio tasks, and provides an async API for their groups.
+//!
+//! A [`Host`] runs each worker in a loop that sleeps between turns. The [`Intake`] routes all incoming events
+//! to the workers' inboxes, and [`Raft`] is the handle to one group. Only this module and `node` read clocks
+//! and start threads.
 //!
 //! ```text
 //!  gateways, Raft handles     transport (its threads)       store (its threads)
@@ -40,25 +43,28 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::{Arc, Mutex, mpsc};
 use tokio::runtime::Handle;
 
-/// There are no deputies any more: workers take all their turns.
+/// Does nothing. This function supported deputy tasks, which ran turns on behalf of workers in earlier
+/// releases.
 #[deprecated(note = "has no effect; to take turns on a runtime of your own, see `Host::start_on`")]
 pub fn helps() {}
 
-/// What one worker is made of.
+/// The storage, state machine and restored groups from which one worker is built.
 #[derive(Debug)]
 pub struct WorkerParts<S, M> {
-    /// Its log.
+    /// The worker's Raft log storage.
     pub storage: S,
-    /// Its groups' state.
+    /// The state machine for the worker's groups.
     pub machine: M,
-    /// Its groups, as the store found them. They may be on any worker (as a rule on that of [`worker_of`]), but those that are
-    /// restored [`after`](RestoredGroup::after) another one belong to that one's.
+    /// The groups that the store restored for this worker. A group can be given to any worker, and usually
+    /// goes to the one that [`worker_of`] returns. A group that is restored [`after`](RestoredGroup::after)
+    /// another one must go to the same worker as that group.
     pub restored: Vec<RestoredGroup>,
 }
 
-/// Hears about every turn, on the worker's thread. Must not block.
+/// A callback that is invoked after every turn of a worker. It runs on the worker's thread and must not
+/// block.
 pub trait Observer: Send + Sync {
-    /// A turn of worker `worker` is over; `counters` are its totals.
+    /// Reports that the worker with index `worker` completed `turn`. `counters` holds that worker's totals.
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters);
 }
 
@@ -66,19 +72,26 @@ impl Observer for () {
     fn on_turn(&self, _worker: usize, _turn: &Turn, _counters: &Counters) {}
 }
 
-/// Running workers.
+/// A set of running workers.
 pub struct Host {
     intake: Intake,
     watches: Arc<Watches>,
-    /// Open while a worker runs. Locked only so that a host may be shared.
+    /// A channel that disconnects when the last worker has exited. The mutex only makes `Host` `Sync`.
     ended: Mutex<mpsc::Receiver<()>>,
 }
 
 impl Host {
-    /// Starts one thread per worker. The store must already know the sinks that `intake` gives out, the network must
-    /// already deliver to `intake`; nothing is lost if they begin before this call.
+    /// Starts one thread per worker.
     ///
-    /// A panic in a worker ends the process: a broken invariant makes everything this node says untrustworthy.
+    /// The store must already have the sinks from [`Intake::sink`], and the network must already deliver to
+    /// `intake`. Events that they deliver before this call are not lost.
+    ///
+    /// A panic in a worker aborts the process, because a node with a broken invariant cannot be trusted.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `parts` does not have one element per worker of `intake`, if `intake` was already used for
+    /// another host, or if a thread cannot be spawned.
     pub fn start<S, N, M>(
         intake: Intake,
         network: Arc<N>,
@@ -100,8 +113,16 @@ impl Host {
         host
     }
 
-    /// The same with one task per worker on a runtime of the program, which needs its timer. On a single thread with the program's
-    /// own tasks, a request changes no thread. The workers end with the runtime.
+    /// Starts the workers like [`start`](Self::start), but as tasks on `runtime`, which must have its timer
+    /// enabled.
+    ///
+    /// If the runtime has a single thread and also runs the application's tasks, a request needs no thread
+    /// switch. The workers stop when the runtime shuts down.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `parts` does not have one element per worker of `intake`, or if `intake` was already used
+    /// for another host.
     pub fn start_on<S, N, M>(
         runtime: &Handle,
         intake: Intake,
@@ -177,32 +198,36 @@ impl Host {
         (host, workers)
     }
 
-    /// The handle to one group, whether it lives here or not.
+    /// Returns a handle to `group`, whether or not this node has a replica of it.
     pub fn raft(&self, group: GroupId) -> Raft {
         self.rafts().of(group)
     }
 
-    /// Makes handles, wherever the host itself is out of reach.
+    /// Returns a factory for group handles, for code that has no access to the host itself.
     pub fn rafts(&self) -> Rafts {
         Rafts::new(self.intake.clone(), Arc::clone(&self.watches))
     }
 
-    /// The way in.
+    /// Returns the dispatcher that routes events to this host's workers.
     pub fn intake(&self) -> &Intake {
         &self.intake
     }
 
-    /// Answers every waiter, ends the workers, drops their parts. Blocks until that is done: not on the only thread of the
-    /// runtime on which they run, where [`Host::shutdown`] can be awaited.
+    /// Stops the workers, and blocks until they have answered all pending requests and dropped their parts.
+    ///
+    /// Do not call this on the only thread of the runtime that runs the workers, because it would deadlock.
+    /// Await [`Host::shutdown`] there instead.
     pub fn stop(self) {
         self.intake.stop();
         let ended = self.ended.into_inner().expect("nobody locks it");
-        let _ = ended.recv(); // nobody sends: it ends when the last worker has
+        let _ = ended.recv(); // returns when the last worker drops its sender
     }
 
-    /// Stops all groups, and returns when their workers have answered every waiter. Waiting writes become `Unknown`.
+    /// Stops all groups, and waits until their workers have answered all pending requests. Pending writes
+    /// fail with `Unknown`.
     pub async fn shutdown(&self) {
-        // Any group of a worker tells of its end, whether it lives there or not.
+        // Watch one group ID per worker. The watch closes when the worker stops, whether or not the group
+        // exists.
         let of_worker = |worker| {
             (0..)
                 .map(GroupId)
@@ -214,11 +239,12 @@ impl Host {
             .collect();
         self.intake.stop();
         for mut watch in watches {
-            while watch.changed().await.is_ok() {} // the sender goes when the worker has stopped
+            while watch.changed().await.is_ok() {} // the channel closes when the worker has stopped
         }
     }
 
-    /// There are no deputies any more: workers take all their turns.
+    /// Returns an empty iterator. Earlier releases returned deputy tasks here, which ran turns on behalf of
+    /// workers.
     #[deprecated(note = "has no effect; to take turns on a runtime of your own, see `Host::start_on`")]
     pub fn deputies(&self) -> impl Iterator<Item = impl Future<Output = ()> + Send + use<>> {
         std::iter::empty::<std::future::Ready<()>>()

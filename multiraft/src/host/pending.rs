@@ -1,5 +1,6 @@
-//! The answers that one caller awaits: of one request, or of a batch. One request is not a batch of one: it needs a single
-//! allocation, and most requests are that.
+//! Futures that resolve to the outcome of one request (`Lone`) or of a batch of requests (`Pending`).
+//!
+//! Most requests are single ones, so they have their own type, which needs only one allocation.
 
 use crate::types::{AnswerSink, Outcome, Ticket};
 use std::future::Future;
@@ -8,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{self, Poll, Waker, ready};
 use tokio::task::coop;
 
-/// Requests on their way. Dropping it forgets the answers, not the requests.
+/// A future for the outcomes of a batch of requests. Dropping it discards the outcomes but does not cancel
+/// the requests.
 pub(super) struct Pending {
     shared: Arc<Shared>,
 }
@@ -24,7 +26,7 @@ struct State {
 }
 
 impl Pending {
-    /// Room for the outcomes of `count` requests.
+    /// Creates a future that waits for the outcomes of `count` requests.
     pub(super) fn new(count: usize) -> Pending {
         let state = State {
             outcomes: std::iter::repeat_with(|| None).take(count).collect(),
@@ -38,7 +40,7 @@ impl Pending {
         }
     }
 
-    /// The ticket of request `number`.
+    /// Returns the ticket through which the request at position `number` is answered.
     pub(super) fn ticket(&self, number: usize) -> Ticket {
         Ticket {
             sink: Arc::clone(&self.shared) as Arc<dyn AnswerSink>,
@@ -91,7 +93,7 @@ impl Future for Pending {
     }
 }
 
-/// One request on its way. Dropping it forgets the answer, not the request.
+/// A future for the outcome of one request. Dropping it discards the outcome but does not cancel the request.
 pub(super) struct Lone {
     slot: Arc<Slot>,
 }
@@ -105,13 +107,13 @@ enum Waiting {
 }
 
 impl Lone {
-    /// Room for one outcome.
+    /// Creates a future that waits for one outcome.
     pub(super) fn new() -> Lone {
         let slot = Arc::new(Slot(Mutex::new(Waiting::Unheard(None))));
         Lone { slot }
     }
 
-    /// The request's ticket; there is one.
+    /// Returns the ticket through which the request is answered. Call this only once.
     pub(super) fn ticket(&self) -> Ticket {
         Ticket {
             sink: Arc::clone(&self.slot) as Arc<dyn AnswerSink>,
@@ -141,7 +143,8 @@ impl Future for Lone {
     type Output = Outcome;
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Outcome> {
-        // The answer may be there at once, again and again: others must run all the same.
+        // Use Tokio's cooperative budget, so that other tasks still run if outcomes are always ready
+        // immediately.
         let budget = ready!(coop::poll_proceed(cx));
         let mut slot = self.slot.lock();
         if let Waiting::Unheard(waker) = &mut *slot {

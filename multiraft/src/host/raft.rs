@@ -1,4 +1,4 @@
-//! `Raft`: the handle to one group that a program holds, with async calls and a watch on its state.
+//! Defines [`Raft`], the untyped handle to one group, with async requests and a watch on the group's status.
 
 use super::homes::Homes;
 use super::intake::Intake;
@@ -19,12 +19,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// A group's state as last published: None before the first time, and while it does not live here.
+/// The last published status of a group. It is `None` before the first publication, and while this node has
+/// no replica of the group.
 pub type Metrics = Option<Status>;
 
-/// One group, in bytes and on this node alone; `node::Raft` has types, and finds the leader. Cheap to clone; outlives its host, whose end it reports as `Refused(Stopping)`.
+/// A handle to the local replica of one group, whose commands and queries are raw bytes.
 ///
-/// The calls without `async` take a [`Ticket`] and need no runtime: they are what gateways use.
+/// It does not forward requests to other nodes. For typed requests that are routed to the leader, use
+/// `node::Raft`. The handle is cheap to clone and can outlive its host. Requests then fail with
+/// `Refused(Stopping)`.
+///
+/// The request methods that are not `async` take a [`Ticket`] and need no runtime. Gateways use those.
 #[derive(Clone)]
 pub struct Raft {
     group: GroupId,
@@ -32,16 +37,16 @@ pub struct Raft {
     watches: Arc<Watches>,
 }
 
-/// Why a call has no answer.
+/// The reason why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Definitely without effect.
+    /// The request was rejected and definitely had no effect.
     Refused(Refusal),
-    /// A write that may or may not take effect.
+    /// The outcome is unknown, so the write may or may not take effect.
     Unknown,
 }
 
-/// Makes handles to groups. Cheap to clone; outlives its host, as they do.
+/// A factory for [`Raft`] handles. Like the handles, it is cheap to clone and can outlive its host.
 #[derive(Clone)]
 pub struct Rafts {
     intake: Intake,
@@ -53,7 +58,7 @@ impl Rafts {
         Rafts { intake, watches }
     }
 
-    /// The handle to one group, whether it lives here or not.
+    /// Returns a handle to `group`, whether or not this node has a replica of it.
     pub fn of(&self, group: GroupId) -> Raft {
         Raft::new(group, self.intake.clone(), Arc::clone(&self.watches))
     }
@@ -68,26 +73,35 @@ impl Raft {
         }
     }
 
-    /// The group it speaks for.
+    /// Returns the ID of this handle's group.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Replicates a command; the state machine's answer once it is applied here, and so durable at a quorum.
+    /// Replicates `command` and returns the state machine's response once it is applied on this node. The
+    /// command is then durable on a quorum.
     ///
-    /// Errors: `Unknown` when leadership was lost while it was on its way: it may still take effect, once. `Refused`
-    /// for everything else, and then it never does: `NotLeader`, `NoSuchGroup`, `Overloaded` (try again later),
-    /// `TooLarge`, `NoSpace`, `Stopping`. There is no timeout: drop the future to stop waiting, which takes nothing
-    /// back.
+    /// There is no timeout. Dropping the future stops the wait, but does not cancel the write.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Failure::Unknown`] if leadership was lost while the command was in flight. It may then still
+    /// take effect, at most once.
+    ///
+    /// In all other cases, returns [`Failure::Refused`] and the command never takes effect. The reason is
+    /// `NotLeader`, `NoSuchGroup`, `Overloaded` (retry later), `TooLarge`, `NoSpace` or `Stopping`.
     pub async fn write(&self, command: Bytes) -> Result<Bytes, Failure> {
         let pending = Lone::new();
         self.intake.propose(self.group, command, pending.ticket());
         result(pending.await)
     }
 
-    /// Replicates commands, in this order, as far as they are taken; one answer for each, with the errors of
-    /// [`write`](Self::write). They share a turn, an append and a log write as far as limits allow: cheaper by the
-    /// command than single writes. None is taken back when a later one is refused.
+    /// Replicates `commands` in order, and returns one result per command with the errors of
+    /// [`write`](Self::write).
+    ///
+    /// As far as the limits allow, the commands share one turn, one append and one log write, which is
+    /// cheaper than separate writes. The batch is not atomic. If a command is refused, earlier ones still
+    /// take effect.
     pub async fn write_many(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes, Failure>> {
         let pending = Pending::new(commands.len());
         let group = self.group;
@@ -103,37 +117,60 @@ impl Raft {
         pending.await.into_iter().map(result).collect()
     }
 
-    /// Evaluates a query against a state that reflects every write answered before this call. The leader confirms by a
-    /// round of heartbeats that it still leads; no clock is trusted.
+    /// Evaluates `query` linearizably, against a state that includes every write that completed before this
+    /// call.
     ///
-    /// Errors: `NotLeader`, `NoSuchGroup`, `Overloaded`, `Stopping`, all as `Refused`; a read has no effect.
+    /// The leader confirms its leadership with a round of heartbeats, so the read does not depend on clocks.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Failure::Refused`] with `NotLeader`, `NoSuchGroup`, `Overloaded` or `Stopping`. A read has
+    /// no effect, so it is always safe to retry.
     pub async fn read(&self, query: Bytes) -> Result<Bytes, Failure> {
         self.read_as(query, ReadPolicy::Confirmed).await
     }
 
-    /// Evaluates a query here or at the leader, confirmed or by lease, or against a state that may be a little old: see
-    /// [`ReadPolicy`] for what each promises. Errors as for [`read`](Self::read); reads that are served here are refused
-    /// with `NotLeader(None)` while no leader is known to ask.
+    /// Evaluates `query` with the consistency that `policy` selects.
+    ///
+    /// A read can run on the leader or on the local replica, be confirmed by a quorum or rely on a lease, or
+    /// accept slightly stale data. See [`ReadPolicy`] for the guarantees.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`read`](Self::read). A read on the local replica is refused with
+    /// `NotLeader(None)` if it must contact the leader and none is known.
     pub async fn read_as(&self, query: Bytes, policy: ReadPolicy) -> Result<Bytes, Failure> {
         let pending = Lone::new();
         self.intake.read_as(self.group, query, policy, pending.ticket());
         result(pending.await)
     }
 
-    /// Adds a learner: a replica of an id that was never used, on a node without one of this group. It must be made
-    /// there (`Control::Create`, with a membership that names the group's members, or it could not answer them).
-    /// Errors as for [`change_membership`](Self::change_membership).
+    /// Adds `replica` on `node` as a learner.
+    ///
+    /// The replica ID must never have been used, and the node must not already have a replica of this group.
+    /// The caller must also create the replica on that node with `Control::Create`. Its initial membership
+    /// must name the group's members, or it cannot respond to them.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`change_membership`](Self::change_membership).
     pub async fn add_learner(&self, replica: ReplicaId, node: NodeId) -> Result<(), Failure> {
         self.change_membership(vec![MemberChange::Add(replica, node)])
             .await
     }
 
-    /// Changes the membership, all at once, if the leader is here. Ok: the change is complete, and applied here; also
-    /// when it removed this very replica. A change of voters goes through a joint membership, which the leader leaves by
-    /// itself.
+    /// Applies `changes` to the membership atomically. The leader must be on this node.
     ///
-    /// Errors: `Refused(Change(why))`, each `why` with what to do in `ChangeRefused`; `NotLeader`, `NoSuchGroup`,
-    /// `Stopping`. `Unknown`: leadership was lost before; `metrics` tells what became of it.
+    /// Returns `Ok` when the change is complete and applied on this node, even if it removed this node's
+    /// replica. A change of voters goes through a joint configuration, which the leader leaves automatically.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Failure::Refused`] with `NotLeader`, `NoSuchGroup`, `Stopping` or `Change(why)`.
+    /// `ChangeRefused` documents what to do for each `why`.
+    ///
+    /// Returns [`Failure::Unknown`] if leadership was lost before the change completed.
+    /// [`metrics`](Self::metrics) then shows whether it took effect.
     pub async fn change_membership(&self, changes: Vec<MemberChange>) -> Result<(), Failure> {
         let pending = Lone::new();
         let (group, ticket) = (self.group, pending.ticket());
@@ -145,17 +182,23 @@ impl Raft {
         result(pending.await).map(drop)
     }
 
-    /// Makes the replica here wait this much longer than others before it campaigns: a hint that they should lead.
+    /// Makes the local replica wait `delay` longer than others before it campaigns, so that another replica
+    /// is more likely to become the leader.
     pub fn delay_campaigns(&self, delay: Duration) {
         let group = self.group;
         self.intake.order(Control::Delay { group, delay });
     }
 
-    /// Asks the leader, if it is here, to hand leadership to another voter. Ok: it has begun; `metrics` tells the end.
-    /// Until then, or for an election timeout if the target does not take over, writes are refused.
+    /// Starts to transfer leadership to the voter `target`. The leader must be on this node.
     ///
-    /// Errors, as `Refused`: `NotVoter`, `NotLeader`, `NoSuchGroup`, `Overloaded` while another transfer is under way,
-    /// `Stopping`.
+    /// `Ok` only means that the transfer has started. Watch [`metrics`](Self::metrics) for the result. Writes
+    /// are refused until the transfer completes, or for one election timeout if the target does not take
+    /// over.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Failure::Refused`] with `NotVoter`, `NotLeader`, `NoSuchGroup` or `Stopping`, or with
+    /// `Overloaded` while another transfer is in progress.
     pub async fn transfer_leadership(&self, target: ReplicaId) -> Result<(), Failure> {
         let pending = Lone::new();
         let (group, ticket) = (self.group, pending.ticket());
@@ -167,24 +210,34 @@ impl Raft {
         result(pending.await).map(drop)
     }
 
-    /// Like `write`, for callers with a ticket.
+    /// Replicates `command` like [`write`](Self::write), but reports the outcome through `ticket`.
     pub fn propose(&self, command: Bytes, ticket: Ticket) {
         self.intake.propose(self.group, command, ticket);
     }
 
-    /// Like `read`, for callers with a ticket.
+    /// Evaluates `query` like [`read`](Self::read), but reports the outcome through `ticket`.
     pub fn read_with(&self, query: Bytes, ticket: Ticket) {
         self.intake.read(self.group, query, ticket);
     }
 
-    /// Campaigns here and now; of use when a group is founded. Nothing happens while this replica is pledged to a leader.
+    /// Makes the local replica start an election now, which is useful for a newly bootstrapped group. Does
+    /// nothing while the replica has promised a leader's lease not to vote.
     pub fn campaign(&self) {
         self.intake.order(Control::Campaign(self.group));
     }
 
-    /// Asks for a checkpoint now. Ok: the state here survives any crash without the log up to this index, which is at
-    /// least what was applied at the call. What other members hold, too, is truncated then; so is what `truncate` names. Checkpoints
-    /// are always of the whole node: there is no snapshot of one group alone, and what a peer is sent is read from the last one.
+    /// Requests a checkpoint now, and returns the log index that it covers.
+    ///
+    /// The index is at least the applied index at the time of the call. The local state then survives any
+    /// crash without the log up to this index. Entries up to it are truncated if the other members also have
+    /// them, or if [`truncate`](Self::truncate) requested it.
+    ///
+    /// A checkpoint always covers the whole node. There is no separate snapshot of one group, and snapshots
+    /// for peers are read from the latest checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if this node has no replica of the group or the host is stopping.
     pub async fn snapshot(&self) -> Result<Index, Failure> {
         let pending = Lone::new();
         let (group, ticket) = (self.group, pending.ticket());
@@ -193,34 +246,42 @@ impl Raft {
         Ok(wire::decode_position(&position).expect("a checkpoint is answered with its position"))
     }
 
-    /// Lets go of the log here up to `index`, also where a member still needs it, which then needs a snapshot. What no
-    /// checkpoint holds stays until one does. `metrics` tells how far it came.
+    /// Truncates the local log up to `index`, even if a member still needs those entries and must then
+    /// receive a snapshot.
+    ///
+    /// Entries are kept until a checkpoint covers them. [`metrics`](Self::metrics) shows how far the log has
+    /// been truncated.
     pub fn truncate(&self, index: Index) {
         let group = self.group;
         self.intake.order(Control::Truncate { group, index });
     }
 
-    /// The group's state: role, term, leader, positions, membership, and at the leader each peer's progress and the time
-    /// since a quorum was heard. Published after every turn that touched the group while someone watches.
+    /// Returns a receiver that observes the group's status.
+    ///
+    /// The status includes the role, term, leader, log positions and membership. On the leader, it also
+    /// includes each peer's progress and the time since a quorum last responded. While a receiver exists, the
+    /// status is published after every turn that touched the group.
     pub fn metrics(&self) -> watch::Receiver<Metrics> {
         let receiver = self.watches.subscribe(self.group);
         self.intake.wake(self.group);
         receiver
     }
 
-    /// The same once, as it is after a turn that ends after this call. None: it does not live here, or the host has stopped.
+    /// Returns the group's status as of a turn that ends after this call. Returns `None` if this node has no
+    /// replica of the group or the host has stopped.
     pub async fn status(&self) -> Option<Status> {
         let status = self.watches.ask(self.group);
         self.intake.wake(self.group);
         status.await.ok().flatten()
     }
 
-    /// Stops the host with all its groups and returns when this group has stopped. Waiting writes become `Unknown`.
+    /// Stops the host with all its groups, and waits until this group has stopped. Pending writes fail with
+    /// `Unknown`.
     #[deprecated(note = "it stops all groups of the host: see `Host::shutdown`")]
     pub async fn shutdown(&self) {
         let mut metrics = self.metrics();
         self.intake.stop();
-        while metrics.changed().await.is_ok() {} // the sender goes when the worker has stopped
+        while metrics.changed().await.is_ok() {} // the channel closes when the worker has stopped
     }
 }
 
@@ -249,7 +310,7 @@ fn result(outcome: Outcome) -> Result<Bytes, Failure> {
     }
 }
 
-/// Who watches which group. Costs a turn one atomic load while nobody does.
+/// The subscriptions to the status of groups. Without subscribers, it costs each turn only one atomic load.
 pub(super) struct Watches {
     homes: Arc<Homes>,
     is_watched: AtomicBool,
@@ -259,11 +320,11 @@ pub(super) struct Watches {
 #[derive(Default)]
 struct WatchState {
     senders: BTreeMap<GroupId, watch::Sender<Metrics>>,
-    /// Subscribed to since the last publication.
+    /// Groups with a new subscriber that has not received a status yet.
     fresh: Vec<GroupId>,
-    /// Who waits for one status.
+    /// Pending one-time requests for a group's status.
     asked: Vec<(GroupId, oneshot::Sender<Metrics>)>,
-    /// Workers that have stopped: nobody will publish for them.
+    /// Workers that have stopped and will not publish any more statuses.
     closed: BTreeSet<usize>,
 }
 
@@ -303,7 +364,8 @@ impl Watches {
         receiver
     }
 
-    /// Publishes what the last turn of worker `number` touched, to those who watch it.
+    /// Publishes the status of the groups that the last turn of worker `number` touched, and answers one-time
+    /// status requests.
     pub(super) fn publish<S: RaftStorage, N: RaftNetwork, M: StateMachine>(
         &self,
         number: usize,
@@ -321,11 +383,11 @@ impl Watches {
             ..
         } = &mut *state;
         for (group, sender) in asked.extract_if(.., |(group, _)| self.homes.of(*group) == number) {
-            let _ = sender.send(worker.status(group)); // nobody waits any more
+            let _ = sender.send(worker.status(group)); // fails if the caller stopped waiting
         }
         senders.retain(|_, sender| !sender.is_closed());
         let fresh = fresh.extract_if(.., |group| worker.status(*group).is_some());
-        // A replica that a message has ended is not among the touched ones.
+        // Include `gone`, because a replica that was destroyed by a message is not among the touched groups.
         for group in fresh.chain(worker.touched().iter().chain(gone).copied()) {
             if let Some(sender) = senders.get(&group) {
                 let status = worker.status(group);
@@ -342,7 +404,7 @@ impl Watches {
         }
     }
 
-    /// Ends the watches of a worker that has stopped.
+    /// Closes the subscriptions to the groups of a worker that has stopped.
     pub(super) fn close(&self, worker: usize) {
         let mut state = self.lock();
         state.closed.insert(worker);

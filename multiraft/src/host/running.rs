@@ -1,5 +1,7 @@
-//! A worker that runs: take what has arrived, take a turn, hand over, wait. On a thread of its own, or as a task on a runtime of the
-//! program.
+//! Implements the main loop of a worker, which runs a turn over the queued events and then sleeps until the
+//! next event or deadline.
+//!
+//! The loop runs either on a dedicated thread or as a task on the application's runtime.
 
 use super::Observer;
 use super::clock::HostClock;
@@ -16,10 +18,10 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::{self, Thread};
 use tokio::sync::Notify;
 
-/// How a worker that sleeps is woken.
+/// Wakes a sleeping worker, by unparking its thread or notifying its task.
 #[derive(Default)]
 pub(super) struct Wakeup {
-    /// Its own, if it has one.
+    /// The worker's dedicated thread. It is not set if the worker runs as a task.
     thread: OnceLock<Thread>,
     task: Notify,
 }
@@ -33,7 +35,7 @@ impl Doorbell for Wakeup {
     }
 }
 
-/// A worker and what its turns need.
+/// A worker together with its inbox, clock and observers.
 pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
     pub(super) number: usize,
     pub(super) worker: Worker<S, N, M>,
@@ -44,20 +46,22 @@ pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
     pub(super) homes: Arc<Homes>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) watches: Arc<Watches>,
-    /// Dropped last: the host waits for it.
+    /// A sender that signals the worker's exit to `Host::stop` when it is dropped. It must be the last field,
+    /// so that it is dropped last.
     pub(super) _ended: mpsc::Sender<()>,
 }
 
-/// What follows a turn.
+/// The action that the worker's loop takes after a turn.
 enum Next {
     Turn,
-    /// Nothing until it is woken, or it is so late.
+    /// Sleeps until the worker is woken or the deadline, if any, is reached.
     Wait(Option<Instant>),
     End,
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
-    /// On this thread, until the worker is told to stop. Not within a runtime: a state machine may have one of its own.
+    /// Runs the worker on the current thread until it is stopped. It does not run inside a Tokio runtime, so
+    /// that a state machine can use its own.
     pub(super) fn run_here(mut self) {
         let first = self.wakeup.thread.set(thread::current());
         first.expect("a worker has one thread");
@@ -71,15 +75,15 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         }
     }
 
-    /// As a task, until the worker is told to stop.
+    /// Runs the worker as an async task until it is stopped.
     pub(super) async fn run(mut self) {
         loop {
             match self.step() {
-                Next::Turn => tokio::task::yield_now().await, // the network may run here, too
+                Next::Turn => tokio::task::yield_now().await, // the network may share this thread
                 Next::Wait(None) => self.wakeup.task.notified().await,
                 Next::Wait(Some(due)) => {
                     let woken = self.wakeup.task.notified();
-                    // Either is a reason to look.
+                    // Both a wake-up and the timeout lead to another turn.
                     let _ = tokio::time::timeout(due - self.clock.now(), woken).await;
                 }
                 Next::End => return,
@@ -89,7 +93,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
 
     fn step(&mut self) -> Next {
         let Turn { now, deadline, .. } = self.turn();
-        self.worker.write_here(); // for stores without a thread of their own, which store-redb has
+        self.worker.write_here(); // for stores without their own thread, unlike store-redb
         let is_due = deadline.is_some_and(|due| due <= now);
         if self.worker.is_stopped() {
             Next::End
@@ -104,7 +108,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         let panics = AbortOnDrop;
         let turn = self.worker.turn(&mut self.inbox, &self.clock);
         for &group in &turn.born {
-            self.homes.settle(group, self.number); // before it says anything, and so before anybody answers
+            // Assign the group before it sends anything, so that replies reach this worker.
+            self.homes.settle(group, self.number);
         }
         self.observer.on_turn(self.number, &turn, self.worker.counters());
         self.watches.publish(self.number, &self.worker, &turn.gone);
@@ -114,7 +119,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Drop for Running<S, N, M> {
-    /// Also where a program drops its runtime: whoever waits is answered.
+    /// Stops the worker and answers all pending requests, even if the application drops the runtime that runs
+    /// it.
     fn drop(&mut self) {
         if !self.worker.is_stopped() {
             self.sender.push(Event::Control(Control::Stop));
@@ -125,7 +131,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Drop for Running<S, N, M> 
     }
 }
 
-/// Dropped only by a panic. A broken invariant makes everything that this node says untrustworthy.
+/// A guard that aborts the process if a turn panics, because a node with a broken invariant cannot be
+/// trusted. It is forgotten after a normal turn.
 struct AbortOnDrop;
 
 impl Drop for AbortOnDrop {

@@ -1,4 +1,4 @@
-//! Three hosts in one process: threads, wakes, handles.
+//! Tests worker threads, wake-ups and group handles with three hosts in one process.
 
 use super::*;
 use crate::inbox::InboxLimits;
@@ -39,7 +39,7 @@ fn start_with(
     start_on(network, node, disks, groups, options, observer)
 }
 
-/// With a worker for each of these disks.
+/// Starts a host with one worker thread for each of `disks`.
 fn start_on(
     network: &MemNetwork,
     node: u64,
@@ -51,7 +51,7 @@ fn start_on(
     start_where(None, (network, node), disks, groups, options, observer)
 }
 
-/// On threads of their own, or on this runtime.
+/// Starts a host whose workers run on `runtime`, or on their own threads if it is `None`.
 fn start_where(
     runtime: Option<&Handle>,
     (network, node): (&MemNetwork, u64),
@@ -201,10 +201,10 @@ fn a_host_without_groups_sleeps_for_good_and_still_stops() {
     host.stop();
 }
 
-/// Longer than any of these tests: no timer heals a lost wake.
+/// A timer interval longer than any of these tests, so that no timer can hide a lost wake-up.
 const NEVER: Duration = Duration::from_secs(1_000);
 
-/// How long a wait may take before the test fails.
+/// The timeout after which a wait fails the test.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn add_one(raft: &Raft) {
@@ -212,7 +212,7 @@ async fn add_one(raft: &Raft) {
     answer.expect("nobody was woken").expect("written");
 }
 
-/// Three hosts without timers. With a runtime: all their workers run there.
+/// Starts three hosts whose Raft timers never fire. If `runtime` is given, all workers run on it.
 fn quiet_trio(runtime: Option<&Handle>) -> Vec<Host> {
     let network = MemNetwork::new();
     let options = |node| WorkerOptions {
@@ -258,7 +258,7 @@ fn write_beside_other_threads(is_here: bool) {
         raft.campaign();
         await_role(&raft, RoleKind::Leader).await;
     });
-    // Each has one request under way: a lost wake hangs one of them.
+    // Each writer has one request in flight, so a lost wake-up makes one of them hang.
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -270,7 +270,7 @@ fn write_beside_other_threads(is_here: bool) {
             for _ in 0..WRITES {
                 add_one(&raft).await;
             }
-            // Lets the workers run until the others are through.
+            // Keep the runtime's workers running until the other writers have finished.
             while Tally::number(&raft.read(Bytes::new()).await.unwrap()) < 3 * WRITES {
                 tokio::task::yield_now().await;
             }
@@ -278,7 +278,7 @@ fn write_beside_other_threads(is_here: bool) {
             raft.shutdown().await;
         });
     });
-    drop(runtime); // and with it workers that run there
+    drop(runtime); // also drops the workers that run on it
     hosts.into_iter().for_each(Host::stop);
 }
 
@@ -289,7 +289,7 @@ fn who_waits_for_a_worker_whose_runtime_ends_is_answered() {
     let raft = hosts[0].raft(GroupId(1));
     runtime().block_on(async {
         let waits = tokio::spawn(async move { raft.write(Tally::add(1)).await });
-        tokio::task::yield_now().await; // it is asked, and nobody runs the worker
+        tokio::task::yield_now().await; // submits the write, but the worker is not running
         programs.shutdown_background();
         let answer = tokio::time::timeout(PATIENCE, waits).await;
         assert_eq!(

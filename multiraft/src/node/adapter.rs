@@ -1,12 +1,16 @@
-//! Makes a [`StateMachine`] of a program's [`Machine`]: keeps one for each group, and saves and loads it in step with the rows.
+//! Implements the untyped [`StateMachine`] trait on top of an application's typed [`Machine`].
 //!
-//! | row of a group | holds |
+//! The adapter keeps one machine per group. At each checkpoint it saves the machine into the group's rows, so
+//! that the machine and the rows stay consistent.
+//!
+//! | row key | value |
 //! |---|---|
-//! | `c` | the group clock, 8 bytes, big endian |
-//! | `r` and a key | a row of the program's |
-//! | `s` and a number of 4 bytes, big endian | a piece of what `save` gave; there are none before the first command |
+//! | `c` | the group clock, as 8 big-endian bytes |
+//! | `r` and a key | a row of the application |
+//! | `s` and a 4-byte big-endian number | a chunk of the output of `save` (none before the first command) |
 //!
-//! An entry's payload is one byte of [`kind`] and the encoded command. An answer is the encoded `Result` of the program's answer.
+//! An entry's payload is one [`kind`] byte followed by the encoded command. A response is an encoded `Result`
+//! that wraps the application's answer.
 
 use super::Error;
 use super::codec::{decode, encode, encode_plain};
@@ -24,29 +28,31 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The first byte of a payload.
+/// Values of the first byte of an entry's payload, which identifies its kind.
 mod kind {
     pub(super) const COMMAND: u8 = 0;
-    /// A command that needs no disk space. It is told here, so that nobody decodes a command only to admit it.
+    /// A command that needs no disk space. The kind byte records this, so that the admission check need not
+    /// decode the command.
     pub(super) const SHRINKING: u8 = 1;
-    /// Does nothing, and is answered with its index.
+    /// A no-op entry whose response is its log index.
     pub(super) const MARK: u8 = 2;
 }
 
-/// The payload of an entry that does nothing.
+/// The payload of a no-op entry whose response is its log index.
 pub(super) const MARK: Bytes = Bytes::from_static(&[kind::MARK]);
 
 const CLOCK_KEY: &[u8] = b"c";
 const PIECE_PREFIX: u8 = b's';
 const PIECE_BYTES: usize = 256 << 10;
 
-/// That of a store whose files are newer than the program: a restart alone does not help.
+/// The exit code for a state or command that this program cannot read. The store uses the same code for files
+/// that are newer than the program, because in both cases a restart alone does not help.
 const EXIT_CODE: i32 = 73;
 
-/// Makes a group's machine as it is before its first command.
+/// A factory that creates a group's machine in its initial state.
 pub(super) type Make<M> = Arc<dyn Fn(GroupId) -> M + Send + Sync>;
 
-/// The groups that have a state on this node, and their descriptors.
+/// The groups that have state on this node, with their descriptors.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Living(Arc<Mutex<BTreeMap<GroupId, Bytes>>>);
 
@@ -66,13 +72,14 @@ impl PeerList {
     }
 }
 
-/// The [`Machine`]s of one worker's groups, as a [`StateMachine`]. The builder makes it; it is public for programs that put workers
-/// together themselves.
+/// A [`StateMachine`] that runs one [`Machine`] for each of a worker's groups.
+///
+/// The builder creates adapters itself. The type is public for applications that assemble their own workers.
 pub struct Adapter<M> {
     rows: Box<dyn Rows>,
     make: Make<M>,
     groups: BTreeMap<GroupId, Group<M>>,
-    /// Groups that applied something since the last cut.
+    /// The groups that have applied entries since the last checkpoint cut.
     changed: BTreeSet<GroupId>,
     living: Living,
     peers: PeerList,
@@ -83,13 +90,14 @@ struct Group<M> {
     machine: M,
     applied: EntryId,
     clock: Stamp,
-    /// How many the rows hold.
+    /// The number of rows that hold chunks of the saved machine.
     pieces: u32,
     is_saved: bool,
 }
 
 impl<M: Machine> Adapter<M> {
-    /// Over one worker's rows. `make` gives a group's machine as it is before its first command.
+    /// Creates an adapter over one worker's `rows`. `make` must return a group's machine in its initial
+    /// state.
     pub fn new(rows: Box<dyn Rows>, make: impl Fn(GroupId) -> M + Send + Sync + 'static) -> Adapter<M> {
         Adapter::sharing(rows, Arc::new(make), Living::default(), PeerList::default())
     }
@@ -106,13 +114,19 @@ impl<M: Machine> Adapter<M> {
         }
     }
 
-    /// What ends the process when a committed command cannot be read, or a state not saved or loaded: to go on without it would make this
-    /// replica differ from the others. By default one line on standard error, and exit code 73.
+    /// Sets the function that terminates the process when a committed command cannot be decoded, or a state
+    /// cannot be saved or loaded. Continuing would make this replica diverge from the others.
+    ///
+    /// The default prints one line to standard error and exits with code 73.
     pub fn with_fatal(self, fatal: fn(String) -> !) -> Adapter<M> {
         Adapter { fatal, ..self }
     }
 
-    /// A command as the payload of a proposal.
+    /// Encodes `command` as the payload of a proposal.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Encoding`] if the command cannot be encoded.
     pub fn command(command: &M::Command) -> Result<Bytes, Error> {
         let kind = match M::shrinks(command) {
             true => kind::SHRINKING,
@@ -121,26 +135,38 @@ impl<M: Machine> Adapter<M> {
         Ok([&[kind], &encode(command)?[..]].concat().into())
     }
 
-    /// A query as the payload of a read.
+    /// Encodes `query` as the payload of a read.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Encoding`] if the query cannot be encoded.
     pub fn query(query: &M::Query) -> Result<Bytes, Error> {
         Ok(encode(query)?.into())
     }
 
-    /// The [`Machine::Answer`] or [`Machine::Found`] in what a worker answered.
+    /// Decodes a worker's response into a [`Machine::Answer`] or a [`Machine::Found`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Encoding`] if the response cannot be decoded as `T`, or the error that the response
+    /// contains.
     pub fn answer<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Error> {
         decode(answer)?
     }
 
-    /// The command in a payload; None in a mark.
+    /// Decodes the command in an entry's payload. Returns `None` for a `MARK` entry.
     pub(super) fn read_command(payload: &[u8]) -> Result<Option<M::Command>, Error> {
         match payload.split_first() {
             Some((&(kind::COMMAND | kind::SHRINKING), command)) => decode(command).map(Some),
             Some((&kind::MARK, [])) => Ok(None),
-            _ => Err(Error::Encoding("not a command of this version".to_owned())),
+            _ => Err(Error::Encoding(
+                "this version does not know the kind of the command".to_owned(),
+            )),
         }
     }
 
-    /// Reads a group's state from its rows. A start does so before it opens the group, while it can still return an error.
+    /// Loads a group's machine and clock from its rows. Startup calls this before it opens the group, while
+    /// it can still return an error instead of exiting.
     pub(super) fn load(&mut self, group: GroupId) -> Result<(), Cause> {
         let (mut saved, mut pieces) = (Vec::new(), 0);
         let (start, end) = ([PIECE_PREFIX], [PIECE_PREFIX + 1]);
@@ -176,7 +202,8 @@ impl<M: Machine> Adapter<M> {
             return Ok(group.applied);
         }
         let saved = Bytes::from(group.machine.save()?);
-        // The log is about to be cut: this is the last moment at which a state that cannot be loaded loses nothing.
+        // Verify that the saved state can be loaded. The log is about to be truncated, so this is the last
+        // point at which a failure loses no data.
         (self.make)(id).load(&saved)?;
         let pieces = u32::try_from(saved.len().div_ceil(PIECE_BYTES).max(1))?;
         for number in 0..pieces.max(group.pieces) {
@@ -226,23 +253,25 @@ impl<M: Machine> StateMachine for Adapter<M> {
                 Ok(Some(command)) => {
                     group.is_saved = false;
                     let mut context = group.context(id, &mut *self.rows);
-                    // An answer without a byte form is as good as lost: the command has taken effect.
+                    // If the answer cannot be encoded, report `Unknown` rather than a failure, because the
+                    // command has taken effect.
                     let answer = group.machine.apply(command, &mut context);
                     answered(&answer).unwrap_or_else(|why| {
-                        tracing::error!(group = id.0, %why, "a command was applied, and its answer is lost");
+                        tracing::error!(group = id.0, %why, "a command was applied, but its answer cannot be encoded");
                         failed(Error::Unknown)
                     })
                 }
                 Ok(None) => encode_plain(&Ok::<_, Error>(entry.id.index.0)).into(),
                 Err(why) => (self.fatal)(format!(
-                    "entry {} of {id} is committed, and {why}; nothing is lost: start a version of the program that knows the command",
+                    "cannot apply committed entry {} of {id}: {why}; no data is lost: start a version of the program that knows the command",
                     entry.id
                 )),
             });
         }
     }
 
-    /// The empty query only confirms that this node leads.
+    /// Evaluates a query on the group's machine. An empty query skips the machine, and is used only to
+    /// confirm that this node is the leader.
     fn query(&mut self, id: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
         if query.is_empty() {
             return Queried::Answer(Bytes::new());
@@ -266,7 +295,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
             match self.save(group) {
                 Ok(entry) => applied.push((group, entry)),
                 Err(why) => (self.fatal)(format!(
-                    "the state of {group} does not survive `save` and `load`: {why}; nothing is lost: mend the program, and start it again"
+                    "the state of {group} does not survive `save` and `load`: {why}; no data is lost: fix the program and restart it"
                 )),
             }
         }
@@ -304,7 +333,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
             && let Err(why) = self.load(group)
         {
             (self.fatal)(format!(
-                "the state of {group} cannot be loaded: {why}; start a version of the program that can"
+                "the state of {group} cannot be loaded: {why}; start a version of the program that can load it"
             ));
         }
         self.groups.get_mut(&group).expect("it is loaded").applied = applied;
@@ -334,7 +363,7 @@ fn failed(error: Error) -> Bytes {
 }
 
 fn exit(message: String) -> ! {
-    // Where stderr is full, the exit code still tells.
+    // Ignore a failed write to stderr, because the exit code still reports the problem.
     let _ = writeln!(std::io::stderr(), "multiraft: {message}");
     std::process::exit(EXIT_CODE)
 }

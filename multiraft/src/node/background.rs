@@ -1,12 +1,14 @@
-//! The thread on which a node answers other nodes and keeps time. It has a runtime of its own, so handles work on any executor, and a
-//! program that blocks its own threads does not hold up the cluster.
+//! Provides the background thread on which a node serves calls from other nodes and runs its timers.
+//!
+//! The thread has its own Tokio runtime. Handles therefore work on any executor, and an application that
+//! blocks its own threads does not stall the cluster.
 
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
 
-/// The thread ends when this is dropped.
+/// A handle to the node's background runtime. Dropping it stops the runtime's thread.
 pub(super) struct Background {
     pub(super) runtime: Handle,
     _alive: oneshot::Sender<()>,
@@ -27,10 +29,10 @@ impl Background {
 
     pub(super) fn after(&self, time: Duration) -> Sleep {
         let _entered = self.runtime.enter();
-        tokio::time::sleep(time) // pace: the caller's
+        tokio::time::sleep(time) // pace: the caller chooses the delay
     }
 
-    /// None: the time was over first.
+    /// Runs `work` with a timeout of `time`. Returns `None` if the timeout expires first.
     pub(super) async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

@@ -1,4 +1,5 @@
-//! Puts a node together from its parts, in the one order that works.
+//! Assembles a node from its storage, network and state machine, and starts these parts in the required
+//! order.
 
 use super::adapter::{Adapter, Living, Make, PeerList};
 use super::background::Background;
@@ -25,15 +26,16 @@ use tokio::time::Instant;
 
 const WORKERS_MAX: usize = 256;
 
-/// How a node behaves. Begin with `Options::default()`, and set fields.
+/// The settings of a node. Start with `Options::default()` and set individual fields.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Threads that run groups; a group runs on one. Default: 1.
+    /// The number of worker threads. Each group runs on one of them. The default is 1.
     pub workers: usize,
-    /// How long a call tries. Default: 10 s.
+    /// The time for which a request is retried before it times out. The default is 10 s.
     pub timeout: Duration,
-    /// Timeouts, leases and windows of every group; the same on all nodes. By default 64 MiB of log are kept for a member that is away.
+    /// The Raft timeouts, leases and flow-control windows of every group. They must be equal on all nodes. By
+    /// default, 64 MiB of log are kept for a member that is down.
     pub raft: raft_core::Options,
 }
 
@@ -53,10 +55,10 @@ impl Default for Options {
 impl Options {
     fn check(&self, node: NodeId) -> Result<(), StartError> {
         let rules = [
-            (node.0 > 0, "nodes are numbered from 1".to_owned()),
+            (node.0 > 0, "the node ID must be at least 1".to_owned()),
             (
                 (1..=WORKERS_MAX).contains(&self.workers),
-                format!("workers must be 1 to {WORKERS_MAX}"),
+                format!("workers must be between 1 and {WORKERS_MAX}"),
             ),
             (!self.timeout.is_zero(), "timeout must not be zero".to_owned()),
             (
@@ -73,7 +75,7 @@ impl Options {
     }
 }
 
-/// A node that is not started yet.
+/// A builder that configures and starts a [`Node`].
 pub struct Builder<S, N, M> {
     id: NodeId,
     storage: S,
@@ -83,8 +85,10 @@ pub struct Builder<S, N, M> {
 }
 
 impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
-    /// `machine` makes a group's state as it is before its first command: the same on every node, and at every start. It may be called
-    /// more than once for a group.
+    /// Creates a builder for node `id` with the default options.
+    ///
+    /// `machine` returns a group's state machine in its initial state, before any command. It must return the
+    /// same state on every node and at every start, and it may be called more than once for a group.
     pub fn new(
         id: NodeId,
         storage: S,
@@ -100,12 +104,19 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         }
     }
 
-    /// Other options than the defaults.
+    /// Replaces the default options.
     pub fn options(self, options: Options) -> Builder<S, N, M> {
         Builder { options, ..self }
     }
 
-    /// Opens disk and network, and lets the groups on the disk go on. Blocks while it reads the disk; needs no runtime.
+    /// Opens the storage and the network, and resumes the groups that the storage contains.
+    ///
+    /// This blocks while it reads the disk. It does not need a Tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the options are invalid, the storage or the network cannot be opened, a saved
+    /// state cannot be loaded, or the background thread cannot be started.
     pub fn start(self) -> Result<Node<M>, StartError> {
         let (id, network, options) = (self.id, self.network, self.options);
         options.check(id)?;
@@ -177,9 +188,9 @@ impl<S, N, M> std::fmt::Debug for Builder<S, N, M> {
     }
 }
 
-/// An open disk on which nothing runs yet.
+/// The opened storage of a node whose workers have not started yet.
 struct Disk<L, M> {
-    /// Each worker's groups, with their states loaded.
+    /// The parts of each worker, with the states of its groups already loaded.
     parts: Vec<WorkerParts<L, Adapter<M>>>,
     roster: Arc<Roster>,
     staging: Arc<dyn SnapshotStaging>,

@@ -1,5 +1,7 @@
-//! What one node asks of another, or of itself, and the bytes of that: the length of the head in four bytes, big endian, the encoded head,
-//! and a body, which is not encoded a second time. Versions that follow add variants, and fields that have defaults.
+//! Defines the requests that a node sends to other nodes or to itself, and their encoding.
+//!
+//! A call consists of the length of the header (4 bytes, big endian), the encoded header, and a body that is
+//! not encoded a second time. Later versions may add variants, and fields that have defaults.
 
 use super::Error;
 use super::codec::{decode, encode_plain};
@@ -13,38 +15,38 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Most bytes of a body: with its head it fits into a call.
+/// The maximum size of a call's body in bytes, which leaves space for the header within the payload limit.
 pub(super) const BODY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 1024;
 
-/// The head of a call.
+/// The header of a call, which identifies the requested operation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// The body is the payload.
+    /// Replicates a command in the group. The call's body is the entry's payload.
     Write(GroupId),
-    /// The body is the query.
+    /// Reads from the group. The call's body is the encoded query.
     Read(GroupId, ReadPolicy),
     Members(GroupId),
     Change(GroupId, Vec<(NodeId, Goal)>),
     Transfer(GroupId, NodeId),
-    /// May these nodes found the group? Until further notice no others will.
+    /// Asks the receiver to promise that, for `PROMISE_TIME`, only these nodes may bootstrap the group.
     Promise(GroupId, BTreeSet<NodeId>),
-    /// All agreed: make your replica.
+    /// Makes the receiver create its replica of the group, after all nodes have given their promise.
     Bear(GroupId, BTreeSet<NodeId>),
-    /// Fails if a group here has this node as a member.
+    /// Checks that the given node can be forgotten. Fails if it is a member of any group on the receiver.
     Release(NodeId),
     Learn(Known),
 }
 
-/// Why a node did not do it.
+/// The reason why a node did not carry out a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Miss {
-    /// It has no replica of the group.
+    /// The node has no replica of the group.
     NoReplica,
-    /// It does not lead, and knows who does.
+    /// The node is not the leader, and names the node that is.
     Leader(NodeId),
-    /// Not now, for this reason; it had no effect.
+    /// The request had no effect for the given reason, and can be retried later.
     Later(String),
-    /// It was not asked, for this reason.
+    /// The request was not sent to the node, for the given reason.
     Unreachable(String),
     Failed(Error),
 }
@@ -55,7 +57,7 @@ impl From<Error> for Miss {
     }
 }
 
-/// What one node made of a request.
+/// The result of sending a request to one node once.
 pub(super) type Attempt = Result<Bytes, Miss>;
 
 pub(super) fn pack<H: Serialize>(head: &H, body: &[u8]) -> Bytes {
@@ -68,7 +70,7 @@ pub(super) fn unpack<H: DeserializeOwned>(call: &Bytes) -> Result<(H, Bytes), Er
     let parts = call
         .split_first_chunk()
         .and_then(|(length, rest)| rest.split_at_checked(u32::from_be_bytes(*length) as usize));
-    let (head, body) = parts.ok_or_else(|| Error::Encoding("a call ends too early".to_owned()))?;
+    let (head, body) = parts.ok_or_else(|| Error::Encoding("the message is truncated".to_owned()))?;
     Ok((decode(head)?, call.slice_ref(body)))
 }
 

@@ -1,24 +1,34 @@
-//! The byte form of commands, answers and saved states: MessagePack with the names of fields and variants. Logs and states outlive the
-//! program that wrote them, and without names a variant added in the middle would give every old command another meaning.
+//! Encodes commands, answers and saved states as MessagePack, with the names of fields and variants.
+//!
+//! The names are included because logs and states outlive the program that wrote them. Without names, a
+//! variant inserted in the middle of an enum would change the meaning of old commands.
 
 use super::Error;
 use super::inspect::inspect;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A value as bytes, in the form that [`Machine::save`](super::Machine::save) has by default. `Some(None)`, `Some(())` and more than 256 levels
-/// of nesting are refused: they would not come back.
+/// Encodes `value` in the format that [`Machine::save`](super::Machine::save) uses by default.
+///
+/// # Errors
+///
+/// Returns [`Error::Encoding`] if serialization fails. It also rejects `Some(None)`, `Some(())` and more than
+/// 256 levels of nesting, because such values could not be decoded correctly.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     let written = inspect(value).and_then(|()| rmp_serde::to_vec_named(value));
     written.map_err(|why| fault::<T>("written", why))
 }
 
-/// The value of what [`encode`] gave.
+/// Decodes a value that [`encode`] produced.
+///
+/// # Errors
+///
+/// Returns [`Error::Encoding`] if `bytes` is not a valid encoding of `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     rmp_serde::from_slice(bytes).map_err(|why| fault::<T>("read", why))
 }
 
-/// For this crate's own types.
+/// Encodes a value of one of this crate's own types, for which encoding cannot fail.
 pub(super) fn encode_plain<T: Serialize>(value: &T) -> Vec<u8> {
     encode(value).expect("plain data always has a byte form")
 }

@@ -1,65 +1,69 @@
-//! What can go wrong, kept apart by what the caller may conclude from it.
+//! Defines the errors of the `node` API. Their variants differ in what the caller can conclude about the
+//! request.
 
 use crate::parts::Cause;
 use crate::types::GroupId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why a call brought no answer. Only after [`Error::Unknown`] may a write have had an effect. Other calls have steps, some of which may be
-/// done, and can simply be made again.
+/// The reason why a request failed.
+///
+/// A failed write can have taken effect only if the error is [`Error::Unknown`]. Other operations, such as
+/// membership changes, may have completed some of their steps, and are safe to retry.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// A write may have taken effect, or may yet, once.
-    #[error("outcome unknown: it may or may not take effect")]
+    /// The outcome of a write is unknown. It may have taken effect or may do so later, at most once.
+    #[error("outcome unknown: the request may or may not take effect")]
     Unknown,
-    /// The time ran out; this was in the way last. Try again.
+    /// The request timed out and can be retried. The text describes the last obstacle.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// The command or query is larger than some node takes.
-    #[error("{bytes} bytes are too many: at most {most}")]
+    /// The command or query exceeds the size limit of at least one node.
+    #[error("request too large: {bytes} bytes, but the limit is {most} bytes")]
     TooLarge {
-        /// Its size, encoded.
+        /// The encoded size, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The size limit, in bytes.
         most: usize,
     },
-    /// Disk space is short. Commands that [`shrink`](super::Machine::shrinks) the state are still taken.
+    /// Disk space is low. Commands that [shrink](super::Machine::shrinks) the state are still accepted.
     #[error("disk space is short")]
     NoSpace,
-    /// It cannot be done, and asking again will not help.
+    /// The request is invalid, so retrying it will not help.
     #[error("{0}")]
     Invalid(String),
-    /// A value does not survive its encoding, or the leader runs a program that does not know it.
+    /// A value cannot be encoded or decoded, for example because the leader runs a version of the application
+    /// that does not know it.
     #[error("{0}")]
     Encoding(String),
-    /// This node has stopped, for this reason.
+    /// This node has stopped. The text gives the reason.
     #[error("the node has stopped: {0}")]
     Stopped(String),
 }
 
-/// Why a node did not start.
+/// The reason why a node failed to start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Everything that is wrong with the options.
+    /// The options are invalid. The list describes each problem.
     #[error("{}", .0.join("; "))]
     Options(Vec<String>),
-    /// The disk did not open.
+    /// The storage could not be opened.
     #[error("{0}")]
     Storage(Cause),
-    /// The network did not open.
+    /// The network could not be opened.
     #[error("{0}")]
     Network(Cause),
-    /// [`Machine::load`](super::Machine::load) refused what an earlier start saved.
+    /// [`Machine::load`](super::Machine::load) rejected a state that was saved before the restart.
     #[error("the saved state of {group} cannot be loaded: {why}")]
     Load {
-        /// Whose.
+        /// The group whose state could not be loaded.
         group: GroupId,
-        /// What `load` said.
+        /// The error that `load` returned.
         why: Cause,
     },
-    /// The system gave no thread.
+    /// The node's background thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
 }

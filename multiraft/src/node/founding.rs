@@ -1,12 +1,18 @@
-//! How a group begins, and begins only once.
+//! Bootstraps (founds) a group, and ensures that this happens only once.
 //!
-//! 1. Every node promises that the group is founded by these nodes and no others, unless it has the group already. They are asked in the
-//!    order of their ids, so of two lists one fails before anything is born. Only the founders must answer; just after a start, all.
-//! 2. Every founder makes its replica; the caller last, so that after a crash it still has something to do.
+//! 1. Each node that does not have the group yet promises that only the listed nodes may found it. The nodes
+//!    are asked in the order of their IDs, so if two different lists compete, one fails before any replica is
+//!    created. Normally only the founders must respond. Shortly after a start, all nodes must.
+//! 2. Each founder creates its replica. The caller does so last, so that if it crashes, it still lacks the
+//!    group after the restart and repeats the procedure.
 //!
-//! A node answers only one that it has admitted (`roster.rs`). So a founder whose disk was emptied gets no answer, and is told to end. A
-//! disk without any group could be such a one, whatever list it brings: it needs the answer of every node that it knows of, and as a
-//! founder it first waits until those have called that know it. Nodes that are down meanwhile, and that it was not told of, cannot stop it.
+//! A node responds only to nodes that it has admitted (`roster.rs`). A founder whose disk was wiped therefore
+//! gets no response and is rejected permanently.
+//!
+//! Any disk without groups could be such a wiped disk, whichever founders it lists. A node with such a disk
+//! needs a response from every node that it knows. If it is a founder, it also first waits until the nodes
+//! that know it have had time to connect. A node that is down during that time, and that is not among its
+//! peers, cannot prevent the bootstrap.
 
 use super::Error;
 use super::calls::{Miss, Request};
@@ -23,16 +29,18 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A promise ends, so that a list with a mistake in it can be mended. Its caller acts on it for half as long.
+/// The lifetime of a promise that only the listed founders may bootstrap a group. Promises expire so that a
+/// wrong list can be corrected. The node that collects them relies on them for only half of this time.
 const PROMISE_TIME: Duration = Duration::from_secs(10);
-/// How long a node that need not answer is waited for.
+/// The timeout for the promise of a node that is not a founder, if its response is optional.
 const BYSTANDER_TIME: Duration = Duration::from_millis(500);
 
-/// To whom groups are promised, and until when.
+/// The promises that this node has given. Each maps a group to its list of founders and an expiry time.
 pub(super) type Promises = Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>;
 
 impl Shared {
-    /// False: there was nothing to do.
+    /// Bootstraps `group` with `founders` as its voters, retrying until `timeout`. Returns `false` without
+    /// doing anything if this node has or had a replica of the group.
     pub(super) async fn found(
         &self,
         group: GroupId,
@@ -44,7 +52,7 @@ impl Shared {
             return Ok(false);
         }
         self.check_founders(group, founders)?;
-        let mut obstacle = "not all founders answered".to_owned();
+        let mut obstacle = "not all founders responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
             while !self.living.lock().contains_key(&group) {
@@ -64,12 +72,9 @@ impl Shared {
     fn check_founders(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
         let banned = founders.iter().find_map(|node| self.roster.banned(*node));
         let fault = if group.0 == 0 || founders.contains(&NodeId(0)) {
-            "groups and nodes are numbered from 1".to_owned()
+            "group and node IDs must be at least 1".to_owned()
         } else if !founders.contains(&self.id) {
-            format!(
-                "{} is not among the founders: it joins the group instead",
-                self.id
-            )
+            format!("{} is not among the founders: join the group instead", self.id)
         } else if founders.len() > MEMBERS_MAX {
             format!("a group has at most {MEMBERS_MAX} members")
         } else if let Some(rejection) = banned {
@@ -96,7 +101,7 @@ impl Shared {
             }
         }
         if began.elapsed() > PROMISE_TIME / 2 {
-            return Err(Miss::Later("the founders answer too slowly".to_owned()));
+            return Err(Miss::Later("the founders responded too slowly".to_owned()));
         }
         let bear = Request::Bear(group, founders.clone());
         for node in founders.iter().filter(|node| **node != self.id).chain([&self.id]) {
@@ -120,7 +125,7 @@ impl Shared {
         let now = Instant::now();
         if founders.contains(&self.id) && self.living.lock().is_empty() && self.is_starting() {
             return Err(Miss::Later(format!(
-                "{} waits whether a node calls that knows it",
+                "{} has just started and is waiting for known peers to connect",
                 self.id
             )));
         }
@@ -128,7 +133,7 @@ impl Shared {
         given.retain(|_, (_, until)| *until > now);
         match given.get(&group) {
             Some((others, _)) if others != founders => Err(Miss::Later(format!(
-                "{} is asked to found {group} with {}: all founders must be given the same list",
+                "{} was already asked to found {group} with {}: all founders must be given the same list",
                 self.id,
                 list(others)
             ))),
@@ -139,12 +144,13 @@ impl Shared {
         }
     }
 
-    /// The worker ignores it if the replica lives here, or did.
+    /// Creates this node's founding replica of `group`. The worker ignores the request if the replica exists
+    /// or was removed.
     pub(super) fn bear(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
         self.promise(group, founders)?;
         let voters = || (1..).map(ReplicaId).zip(founders.iter().copied());
         let own = voters().find(|(_, node)| *node == self.id);
-        let (replica, _) = own.ok_or_else(|| Error::Invalid(format!("{} is no founder", self.id)))?;
+        let (replica, _) = own.ok_or_else(|| Error::Invalid(format!("{} is not a founder", self.id)))?;
         self.intake.order(Control::Create(Box::new(Birth {
             group,
             replica,

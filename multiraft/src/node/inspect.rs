@@ -1,17 +1,19 @@
-//! Finds values that MessagePack would not bring back as they are, before they are written: `Some(None)` and `Some(())` would come back as
-//! `None`, and what is nested too deeply would overflow the stack of every replica that reads it.
+//! Rejects values that would not survive a MessagePack round trip, before they are encoded.
+//!
+//! `Some(None)` and `Some(())` would be decoded as `None`. A value that is nested too deeply would overflow
+//! the stack of every replica that decodes it.
 
 use rmp_serde::encode::Error;
 use serde::ser::{self, Error as _, Serialize};
 
-/// Most levels of structs, enums, options and collections.
+/// The maximum nesting depth of structs, enums, options and collections.
 const DEPTH_MAX: usize = 256;
 
 pub(super) fn inspect<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
     value.serialize(Level(0)).map(drop)
 }
 
-/// Walks a value at this depth.
+/// A serializer that only checks a value and produces no output. It holds the current nesting depth.
 #[derive(Clone, Copy)]
 struct Level(usize);
 
@@ -25,7 +27,9 @@ impl Level {
     fn inner<T: Serialize + ?Sized>(self, value: &T) -> Result<Form, Error> {
         match self.0 < DEPTH_MAX {
             true => value.serialize(Level(self.0 + 1)),
-            false => Err(Error::custom(format!("it is nested more than {DEPTH_MAX} deep"))),
+            false => Err(Error::custom(format!(
+                "it is nested more than {DEPTH_MAX} levels deep"
+            ))),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Between the network and the node: what arrives, and the task that keeps links and rosters in step.
+//! Connects the network to the node. It handles incoming traffic, and runs the task that keeps links and
+//! rosters in sync.
 
 use super::calls::{Miss, Request, pack};
 use super::roster::{Known, Roster};
@@ -12,10 +13,11 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// A call, and where its answer goes. The network bounds how many are unanswered.
+/// An incoming call's payload and the callback for its reply. The network limits the number of unanswered
+/// calls.
 pub(super) type Call = (Bytes, Box<dyn FnOnce(Bytes) + Send>);
 
-/// Where the network delivers.
+/// The handler to which the network delivers frames, calls, snapshots and link events.
 pub(super) struct Door {
     pub(super) intake: Intake,
     pub(super) snapshots: Snapshots,
@@ -48,7 +50,7 @@ impl Arrivals for Door {
 
     fn frame(&self, from: NodeId, frame: Bytes) {
         if let Err(why) = self.intake.deliver(from, &frame) {
-            tracing::warn!(peer = from.0, %why, "a frame cannot be read");
+            tracing::warn!(peer = from.0, %why, "cannot decode a frame");
         }
     }
 
@@ -57,7 +59,7 @@ impl Arrivals for Door {
     }
 
     fn call(&self, _from: NodeId, payload: Bytes, reply: Box<dyn FnOnce(Bytes) + Send>) {
-        let _ = self.calls.send((payload, reply)); // the node has stopped
+        let _ = self.calls.send((payload, reply)); // fails only if the node has stopped
     }
 
     fn rejected(&self, why: String) {
@@ -66,13 +68,13 @@ impl Arrivals for Door {
     }
 
     fn lost(&self, why: String) {
-        tracing::error!(%why, "this node stops");
+        tracing::error!(%why, "this node is stopping");
         self.signals.end(&self.intake, why);
     }
 }
 
 impl Shared {
-    /// Runs until the node stops.
+    /// Serves incoming calls and distributes roster changes until the node stops.
     pub(super) async fn attend(self: Arc<Self>, mut calls: mpsc::UnboundedReceiver<Call>) {
         let mut ended = std::pin::pin!(self.signals.ended());
         loop {
@@ -87,7 +89,8 @@ impl Shared {
         }
     }
 
-    /// Tells the roster to the network, and to every node. Who misses it hears it when its link comes up.
+    /// Updates the network's peers from the roster, and sends the roster to every peer. A peer that misses it
+    /// receives it when its link comes up.
     fn spread(&self) {
         let known = self.roster.known().clone();
         for node in &known.forgotten {

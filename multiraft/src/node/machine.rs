@@ -1,4 +1,5 @@
-//! What a program replicates, and what it may touch meanwhile.
+//! Defines [`Machine`], the state machine that an application replicates, and [`Context`], which gives it
+//! access to its rows and clock.
 
 use super::codec::{decode, encode};
 use crate::parts::{Cause, Rows};
@@ -10,100 +11,126 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-/// The state of one group. It has two places, and both survive restarts and reach new members without a line of the program's:
+/// The replicated state machine of one group.
 ///
-/// * **`self`**, in memory. Every checkpoint saves it whole, while the groups of its worker wait: for up to a few megabytes.
-/// * **The rows** of the [`Context`], in the store. A checkpoint writes only what changed: for any amount, in rows of less than 64 MiB.
+/// It can keep state in two places. Both survive restarts and are copied to new members without any
+/// application code:
 ///
-/// Every replica must come to the same state and answers. So `apply` looks at nothing but its arguments: no clock, no random number, no
-/// file, no order of a `HashMap`. A panic in it ends the process, on every replica and after every restart: answer with a `Result`. One in
-/// `query` ends the process, too.
+/// * **`self`**, in memory. Every checkpoint saves it whole while the other groups of its worker wait, so it
+///   suits up to a few megabytes.
+/// * **The rows** of the [`Context`], in the store. A checkpoint writes only the changes, so they suit any
+///   amount of data. Each row must be smaller than 64 MiB.
+///
+/// Every replica must reach the same state and answers, so `apply` must be deterministic. It must not depend
+/// on a system clock, random numbers, files or the iteration order of a `HashMap`.
+///
+/// A panic in `apply` aborts the process, on every replica and again after every restart. Report failures
+/// with a `Result` as the answer instead. A panic in `query` also aborts the process.
 pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
-    /// What changes the state.
+    /// The type of the commands that change the state.
     type Command: Serialize + DeserializeOwned + Send;
-    /// What a command is answered with.
+    /// The type of the response to a command.
     type Answer: Serialize + DeserializeOwned + Send;
-    /// What reads the state.
+    /// The type of the queries that read the state.
     type Query: Serialize + DeserializeOwned + Send;
-    /// What a query is answered with.
+    /// The type of the response to a query.
     type Found: Serialize + DeserializeOwned + Send;
 
-    /// Applies a committed command. A restart applies those since the last checkpoint again, to the state of then.
+    /// Applies a committed command and returns its response. After a restart, the commands since the last
+    /// checkpoint are applied again to the state of that checkpoint.
     fn apply(&mut self, command: Self::Command, context: &mut Context<'_>) -> Self::Answer;
 
-    /// Answers a query.
+    /// Evaluates a read-only query and returns its response.
     fn query(&self, query: Self::Query, context: &Context<'_>) -> Self::Found;
 
-    /// `self` as bytes. By default all fields that serde does not skip.
+    /// Serializes `self` for a checkpoint. The default implementation encodes all fields that serde does not
+    /// skip.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the state cannot be encoded. The process then exits.
     fn save(&self) -> Result<Vec<u8>, Cause> {
         Ok(encode(self)?)
     }
 
-    /// Makes a new machine what it was when `save` gave these bytes, perhaps in an older version of the program. By default
-    /// all of `self` is replaced, and a field that serde skips gets its `Default`: a machine with a cache or a handle has its own `load`.
+    /// Restores a newly created machine from the output of `save`, which may come from an older version of
+    /// the application.
+    ///
+    /// The default implementation replaces all of `self`, and a field that serde skips gets its `Default`
+    /// value. A machine that holds a cache or a handle should therefore implement its own `load`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `saved` cannot be decoded. The node then fails to start, or exits if it is already
+    /// running.
     fn load(&mut self, saved: &[u8]) -> Result<(), Cause> {
         *self = decode(saved)?;
         Ok(())
     }
 
-    /// True for a command that frees space, or needs none: it is taken while disks are nearly full.
+    /// Returns `true` if `command` frees disk space or needs none. Such a command is accepted even while
+    /// disks are nearly full.
     fn shrinks(command: &Self::Command) -> bool {
         let _ = command;
         false
     }
 }
 
-/// Before the program's keys; the adapter has rows of its own beside them.
+/// The prefix of the application's keys, which separates them from the adapter's own rows.
 const PREFIX: u8 = b'r';
-/// A scan reads at most so many rows ahead, and stops after so many bytes.
+/// The maximum number of rows that a scan reads ahead. It also stops reading ahead after `PAGE_BYTES` bytes.
 const PAGE_ROWS: usize = 64;
 const PAGE_BYTES: usize = 1 << 20;
 
-/// A group's rows, which are ordered keys and values, and where its log stands.
+/// A state machine's access to its group's rows (an ordered key-value map), log index and clock.
 pub struct Context<'a> {
     pub(super) rows: &'a mut dyn Rows,
     pub(super) group: GroupId,
     pub(super) index: Index,
     pub(super) clock: Stamp,
-    /// The machine has looked at the clock.
+    /// Whether the machine has read the clock through this context.
     pub(super) is_timed: Cell<bool>,
 }
 
 impl Context<'_> {
-    /// The group.
+    /// Returns the ID of the group.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The position of this command in the log; in a query, that of the last entry. It only grows, so it serves as a version or a fencing
-    /// token.
+    /// Returns the log index of the command being applied. In a query, returns the index of the last applied
+    /// entry.
+    ///
+    /// The index never decreases, so it can serve as a version number or a fencing token.
     pub fn index(&self) -> u64 {
         self.index.0
     }
 
-    /// Milliseconds since 1970 by the leaders' clocks: the same on every replica, and never less than before. A query that asks for it may
-    /// cost a log entry, and be evaluated twice.
+    /// Returns the group clock in milliseconds since 1970, as assigned by the group's leaders.
+    ///
+    /// The value is equal on every replica and never decreases. A query that calls this method may cost a log
+    /// entry and be evaluated twice.
     pub fn clock(&self) -> u64 {
         self.is_timed.set(true);
         self.clock.0
     }
 
-    /// The value of a key.
+    /// Returns the value of `key`, or `None` if the key does not exist.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Bytes> {
         self.rows.get(self.group, &stored(key.as_ref()))
     }
 
-    /// Sets a key.
+    /// Sets `key` to `value`.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) {
         self.rows.put(self.group, &stored(key.as_ref()), value.into());
     }
 
-    /// Removes a key, present or not.
+    /// Deletes `key`. Does nothing if the key does not exist.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) {
         self.rows.delete(self.group, &stored(key.as_ref()));
     }
 
-    /// Keys and values from `start` on, in byte order, read as they are asked for.
+    /// Returns a lazy iterator over the keys and values from `start` onwards, in byte order.
     pub fn scan_from(&self, start: impl AsRef<[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> {
         let mut next = Some(stored(start.as_ref()));
         let mut page = VecDeque::new();
@@ -115,14 +142,15 @@ impl Context<'_> {
         })
     }
 
-    /// The same for the keys that begin with `prefix`.
+    /// Returns a lazy iterator over the keys that begin with `prefix` and their values, in byte order.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> {
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         let rows = self.scan_from(prefix.clone());
         rows.take_while(move |(key, _)| key.starts_with(&prefix))
     }
 
-    /// Where the next page begins, if there may be one.
+    /// Reads one page of rows from `start` into `page`. Returns the start key of the next page, or `None` if
+    /// there are no more rows.
     fn read_page(&self, start: &[u8], page: &mut VecDeque<(Bytes, Bytes)>) -> Option<Vec<u8>> {
         let (mut bytes, mut next) = (0, None);
         self.rows

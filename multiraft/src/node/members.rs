@@ -1,5 +1,7 @@
-//! Changes of members and of the leader, as the leader carries them out. A request names nodes and what they shall be in the end, so it
-//! can be made again after any failure. Replica ids are given out here, and no program needs to know of them.
+//! Carries out membership changes and leadership transfers on the leader.
+//!
+//! A request names nodes and their desired roles, so it is idempotent and can be retried after any failure.
+//! This module allocates replica IDs, so applications never need to handle them.
 
 use super::Error;
 use super::adapter::MARK;
@@ -16,22 +18,23 @@ use raft_core::{ChangeRefused, MemberChange, RoleKind, Status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Who is in a group, as its leader says.
+/// The membership of a group, as reported by its leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Members {
-    /// The leader.
+    /// The node that hosts the leader.
     pub leader: NodeId,
-    /// Those that count for a majority; while they change, the old ones and the new.
+    /// The nodes that count towards a majority. During a membership change, this includes both the old and
+    /// the new voters.
     pub voters: BTreeSet<NodeId>,
-    /// Those that only get the log.
+    /// The nodes that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
 }
 
-/// What a node shall be.
+/// The desired role of a node in a membership change.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Goal {
-    /// A learner, unless it is a member already.
+    /// Adds the node as a learner, unless it is already a member.
     Member,
     Voter,
     Learner,
@@ -46,12 +49,12 @@ fn replica_on(membership: &Membership, node: NodeId) -> Option<ReplicaId> {
 }
 
 impl Shared {
-    /// The replica here, once a majority has confirmed that it leads.
+    /// Returns the status of the local replica after a majority has confirmed that it is the leader.
     async fn leading(&self, group: GroupId) -> Result<Status, Miss> {
         self.rafts.of(group).read(Bytes::new()).await?;
         let status = self.status(group).await;
         let status = status.filter(|status| status.role == RoleKind::Leader);
-        status.ok_or_else(|| Miss::Later("leadership changes".to_owned()))
+        status.ok_or_else(|| Miss::Later("the leader is changing".to_owned()))
     }
 
     pub(super) async fn members(&self, group: GroupId) -> Attempt {
@@ -72,11 +75,12 @@ impl Shared {
     pub(super) async fn change(&self, group: GroupId, goals: &[(NodeId, Goal)]) -> Result<(), Miss> {
         let raft = self.rafts.of(group);
         let before = self.leading(group).await?.membership;
-        // A membership that stands before and after a committed entry is committed. And no two entries share an index, so it makes a
-        // replica id that was never used, above all earlier ones; those of the founders are at most `MEMBERS_MAX`.
+        // Commit a no-op entry, for two reasons. First, a membership that is unchanged before and after a
+        // committed entry is itself committed. Second, the entry's index is unique, so it yields a replica ID
+        // that is higher than all earlier ones. The founders' IDs are at most `MEMBERS_MAX`.
         let index = decode::<Result<u64, Error>>(&raft.write(MARK).await?)??;
         if before.is_joint() || self.leading(group).await?.membership != before {
-            return Err(Miss::Later("another change of members is under way".to_owned()));
+            return Err(Miss::Later("another membership change is in progress".to_owned()));
         }
         let unused = ReplicaId(MEMBERS_MAX as u64 + index);
         let mut changes = Vec::new();
@@ -89,7 +93,7 @@ impl Shared {
                 (Goal::Gone, Some((replica, _))) => MemberChange::Remove(replica),
                 (Goal::Voter | Goal::Learner, None) => {
                     return Err(
-                        Error::Invalid(format!("{node} is no member of {group}: add it first")).into(),
+                        Error::Invalid(format!("{node} is not a member of {group}: add it first")).into(),
                     );
                 }
                 _ => continue,
@@ -108,7 +112,8 @@ impl Shared {
             })
     }
 
-    /// Only a node whose disk is known becomes a member: else nobody would notice when it is emptied.
+    /// Checks that `node` may become a member. Its disk must be in the roster, because otherwise a later wipe
+    /// of that disk would go undetected.
     fn vouch_for(&self, node: NodeId) -> Result<(), Miss> {
         if let Some(rejection) = self.roster.banned(node) {
             return Err(Error::Invalid(rejection.words).into());
@@ -116,12 +121,13 @@ impl Shared {
         match self.roster.known().met.contains_key(&node) {
             true => Ok(()),
             false => Err(Miss::Later(format!(
-                "{node} has never called: start it, with the address of one node of the cluster"
+                "{node} has never connected: start it with the address of one node of the cluster"
             ))),
         }
     }
 
-    /// Ok only from the node that it asks for, as the leader.
+    /// Starts to transfer leadership to `node`. Returns `Ok` only when it runs on `node` as the leader, so
+    /// the caller retries until the transfer is complete.
     pub(super) async fn transfer(&self, group: GroupId, node: NodeId) -> Result<(), Miss> {
         let status = self.leading(group).await?;
         if node == self.id {
@@ -129,18 +135,20 @@ impl Shared {
         }
         let voter =
             replica_on(&status.membership, node).filter(|replica| status.membership.is_voter(*replica));
-        let voter = voter.ok_or_else(|| Error::Invalid(format!("{node} is no voter of {group}")))?;
-        // Writes are refused during a transfer, so none is begun that cannot end.
+        let voter = voter.ok_or_else(|| Error::Invalid(format!("{node} is not a voter of {group}")))?;
+        // Start the transfer only if the target responded recently, because writes are refused during a
+        // transfer.
         let patience = self.options.raft.election_timeout_min;
         let mut peers = status.peers.iter();
         if !peers.any(|peer| peer.id == voter && peer.silent < patience) {
-            return Err(Miss::Later(format!("{node} does not answer")));
+            return Err(Miss::Later(format!("{node} is not responding")));
         }
         self.rafts.of(group).transfer_leadership(voter).await?;
-        Err(Miss::Later(format!("{node} has not taken over")))
+        Err(Miss::Later(format!("{node} has not become the leader")))
     }
 
-    /// Bans a node, once nobody who can be reached counts on it, itself included.
+    /// Bans `node` permanently, once no reachable node (including `node` itself) has a group with it as a
+    /// member.
     pub(super) async fn forget(&self, node: NodeId) -> Result<(), Error> {
         if node == self.id {
             return Err(Error::Invalid(format!(
@@ -148,16 +156,16 @@ impl Shared {
             )));
         }
         if !self.roster.peers().contains_key(&node) && self.roster.banned(node).is_none() {
-            return Err(Error::Invalid(format!("{node} is not known here")));
+            return Err(Error::Invalid(format!("{node} is not known to this node")));
         }
-        let mut obstacle = "not all nodes answered".to_owned();
+        let mut obstacle = "not all nodes responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
             while let Some(why) = self.who_counts_on(node).await? {
                 obstacle = why;
                 pauses.wait(self).await?;
             }
-            self.runs() // workers that have stopped tell of no groups
+            self.runs() // stopped workers report no groups, which proves nothing
         };
         let outcome = self.background.within(self.options.timeout, attempts).await;
         outcome.unwrap_or(Err(Error::Unavailable(obstacle)))?;
@@ -170,7 +178,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Why to ask again. What a leader says is an error.
+    /// Asks all nodes whether `node` is still a member of one of their groups. Returns a reason to retry, or
+    /// `None` if no node objects. Fails if a leader reports it as a member.
     async fn who_counts_on(&self, node: NodeId) -> Result<Option<String>, Error> {
         let mut claim = None;
         for other in self.roster.peers().into_keys().chain([self.id]) {
@@ -184,7 +193,7 @@ impl Shared {
         Ok(claim)
     }
 
-    /// Fails if a group here still counts on the node.
+    /// Returns an error if `node` is a member of any group that has a replica on this node.
     pub(super) async fn release(&self, node: NodeId) -> Result<(), Miss> {
         let groups: Vec<GroupId> = self.living.lock().keys().copied().collect();
         for group in groups {
@@ -193,7 +202,7 @@ impl Shared {
             };
             if replica_on(&status.membership, node).is_some() {
                 let why = format!("{node} is a member of {group}: remove or replace it first");
-                // A follower may only not have heard of the removal yet.
+                // A follower's error is retryable, because it may not have received the removal yet.
                 return Err(match status.role {
                     RoleKind::Leader => Error::Invalid(why).into(),
                     _ => Miss::Later(why),

@@ -1,4 +1,4 @@
-//! What the workers counted, and the lines of the log that their turns give rise to.
+//! Collects the workers' counters, and logs notable events from their turns.
 
 use crate::counters::Counters;
 use crate::host::Observer;
@@ -22,17 +22,17 @@ impl Observer for Tallies {
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters) {
         lock(&self.0[worker]).clone_from(counters);
         for (group, _) in turn.leadership.iter().filter(|(_, change)| change.is_self) {
-            tracing::debug!(group = group.0, "this node leads");
+            tracing::debug!(group = group.0, "this node became the leader");
         }
         for (group, peer, why) in &turn.snapshots_failed {
-            tracing::debug!(group = group.0, %peer, why, "a snapshot is sent again");
+            tracing::debug!(group = group.0, %peer, why, "sending a snapshot failed; retrying");
         }
         for (group, node, lapse) in &turn.lapses {
             tracing::error!(
                 group = group.0,
                 ?node,
                 ?lapse,
-                "a member has forgotten what it promised: replace it"
+                "a member has lost durable state: replace it"
             );
         }
     }

@@ -1,5 +1,7 @@
-//! Where a program begins: a [`Builder`] makes a [`Node`] of a disk, a network and a [`Machine`], and the node gives a [`Raft`] for each
-//! group.
+//! The high-level API for running a replicated state machine.
+//!
+//! A [`Builder`] creates a [`Node`] from a storage, a network and a [`Machine`]. The node provides a [`Raft`]
+//! handle for each group.
 //!
 //! ```
 //! use multiraft::node::{Builder, Context, Machine};
@@ -33,13 +35,13 @@
 //! # Ok(()) }
 //! ```
 //!
-//! With `store_redb::Directory` and `transport_quic::Quic` in place of the parts in memory, that is a server.
+//! For a real server, replace the in-memory parts with `store_redb::Directory` and `transport_quic::Quic`.
 //!
-//! | to follow | read |
+//! | topic | source files |
 //! |---|---|
-//! | a write | `raft.rs`, `routing.rs`, `shared.rs`, then `host` and `adapter.rs` |
-//! | a start | `builder.rs`, `roster.rs`, `links.rs` |
-//! | a group's beginning, and its changes | `founding.rs`, `members.rs` |
+//! | writing a command | `raft.rs`, `routing.rs`, `shared.rs`, then `host` and `adapter.rs` |
+//! | starting a node | `builder.rs`, `roster.rs`, `links.rs` |
+//! | bootstrapping a group and changing its members | `founding.rs`, `members.rs` |
 
 mod adapter;
 mod background;
@@ -78,55 +80,66 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// One running node, with all its groups. It stops when it is dropped: that blocks until the disk is closed and the address is free.
+/// A running node with all its groups.
+///
+/// Dropping the node stops it, and blocks until its storage is closed and its network address is free.
 #[must_use = "a node stops when it is dropped"]
 pub struct Node<M> {
     shared: Arc<Shared>,
-    /// Until it is dropped.
+    /// The node's workers. This is `None` only while the node is being dropped.
     host: Option<Host>,
     tallies: Arc<Tallies>,
     machine: PhantomData<fn() -> M>,
 }
 
 impl<M: Machine> Node<M> {
-    /// Its id.
+    /// Returns this node's ID.
     pub fn id(&self) -> NodeId {
         self.shared.id
     }
 
-    /// The handle to a group, whether it has a replica here or not.
+    /// Returns a handle to `group`, whether or not this node has a replica of it.
     pub fn raft(&self, group: GroupId) -> Raft<M> {
         Raft::new(Arc::clone(&self.shared), group)
     }
 
-    /// The groups that have a replica here.
+    /// Returns the groups that have a replica on this node.
     pub fn groups(&self) -> Vec<GroupId> {
         self.shared.living.lock().keys().copied().collect()
     }
 
-    /// The other nodes that it knows, and their addresses.
+    /// Returns the other nodes that this node knows, with their addresses.
     pub fn peers(&self) -> BTreeMap<NodeId, String> {
         self.shared.roster.peers()
     }
 
-    /// Bytes of the largest command, encoded, that the logs of all known nodes take.
+    /// Returns the size in bytes of the largest encoded command that the logs of all known nodes accept.
     pub fn command_bytes_max(&self) -> usize {
         self.shared.roster.payload_bytes_max()
     }
 
-    /// What each worker has counted since the start.
+    /// Returns each worker's counters since the node started.
     pub fn metrics(&self) -> Vec<Counters> {
         self.tallies.read()
     }
 
-    /// Makes the cluster forget a node for good: nobody dials it any more, and if it calls, it is told to stop. Refused while a node that
-    /// can be reached has a group with it as a member.
+    /// Removes `node` from the cluster permanently. No node dials it afterwards, and if it connects, it is
+    /// rejected and stops.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if `node` is this node, is unknown, or is still a member of a group whose
+    /// leader is reachable. Returns [`Error::Unavailable`] if another reachable replica still lists it as a
+    /// member at the timeout, or if the roster cannot be written. Returns [`Error::Stopped`] if this node has
+    /// stopped.
     pub async fn forget(&self, node: NodeId) -> Result<(), Error> {
         self.shared.forget(node).await
     }
 
-    /// Returns when the node has stopped by itself, with the reason: its disk is not the one that the others know, it was forgotten, or its
-    /// network is lost. A server ends then.
+    /// Waits until the node stops by itself, and returns the reason.
+    ///
+    /// A node stops if its disk is not the one that its peers know, if the cluster has forgotten it, or if
+    /// its network is lost. A server should then exit.
     pub async fn stopped(&self) -> Error {
         self.shared.signals.ended().await
     }

@@ -1,4 +1,4 @@
-//! The handle to one group.
+//! Defines [`Raft`], the typed handle to one group.
 
 use super::adapter::Adapter;
 use super::calls::{BODY_BYTES_MAX, Request};
@@ -16,11 +16,13 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// One group, from any node: calls find its leader, wait through elections, and give each of their steps
-/// [`Options::timeout`](super::Options::timeout).
-/// Cheap to clone. It cannot stop anything, and outlives its node, whose end it reports as [`Error::Stopped`].
+/// A handle for sending requests to one group from any node.
 ///
-/// Dropping a call's future stops the waiting, and takes nothing back.
+/// Requests are routed to the leader and retried during elections. Each step of an operation times out after
+/// [`Options::timeout`](super::Options::timeout).
+///
+/// The handle is cheap to clone and cannot stop the node. It can outlive its node, and requests then fail
+/// with [`Error::Stopped`]. Dropping a request's future stops the wait, but does not cancel the request.
 pub struct Raft<M> {
     shared: Arc<Shared>,
     group: GroupId,
@@ -40,12 +42,12 @@ impl<M: Machine> Raft<M> {
         }
     }
 
-    /// The group it speaks for.
+    /// Returns the ID of this handle's group.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// A handle whose calls end after this time.
+    /// Returns a handle to the same group whose requests time out after `timeout`.
     pub fn with_timeout(&self, timeout: Duration) -> Raft<M> {
         Raft {
             timeout,
@@ -53,33 +55,60 @@ impl<M: Machine> Raft<M> {
         }
     }
 
-    /// Replicates a command. Ok: it is durable at a majority, and this is its answer. It takes effect once at most.
+    /// Replicates `command` and returns the state machine's answer once the command is durable on a majority.
+    /// A command takes effect at most once.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the command may have taken effect or may still do so. Any other error
+    /// means that it had no effect, for example [`Error::Unavailable`] after a timeout, [`Error::TooLarge`]
+    /// or [`Error::NoSpace`].
     pub async fn write(&self, command: M::Command) -> Result<M::Answer, Error> {
         let payload = Adapter::<M>::command(&command)?;
         let answer = self.send(Request::Write(self.group), payload).await?;
         Adapter::<M>::answer(&answer).map_err(|why| {
-            tracing::error!(group = self.group.0, %why, "a command was applied, and its answer is lost");
+            tracing::error!(group = self.group.0, %why, "a command was applied, but its answer is lost");
             Error::Unknown
         })
     }
 
-    /// Evaluates a query against a state that has every write answered before this call. No clock is trusted for it.
+    /// Evaluates `query` linearizably, against a state that includes every write that completed before this
+    /// call. The read does not depend on clocks.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unavailable`] if no leader responds before the timeout. Also fails if the query or
+    /// its response is too large or cannot be encoded, or if this node has stopped.
     pub async fn read(&self, query: M::Query) -> Result<M::Found, Error> {
         self.read_as(query, ReadPolicy::Confirmed).await
     }
 
-    /// Evaluates a query by lease, on this node, or against a state that may be a little old.
+    /// Evaluates `query` with the consistency that `policy` selects. For example, a read can rely on a lease,
+    /// run on this node, or accept slightly stale data.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`read`](Self::read).
     pub async fn read_as(&self, query: M::Query, policy: ReadPolicy) -> Result<M::Found, Error> {
         let query = Adapter::<M>::query(&query)?;
         Adapter::<M>::answer(&self.send(Request::Read(self.group, policy), query).await?)
     }
 
-    /// Founds the group with these nodes as its voters, this one among them, and waits for its first leader. All of them must run; one or
-    /// all may call it, with the same list.
+    /// Bootstraps the group with `founders` as its voters, and waits for its first leader.
     ///
-    /// It is safe at every start: on a disk that has the group, or had it, it does nothing. A node whose disk was emptied begins no second
-    /// history, as long as one node that knew it is among its peers, or runs and can call it. For that call, the first group of a disk waits
-    /// a few seconds.
+    /// The founders must include this node and must all be running. One or all of them may call this method,
+    /// with the same list.
+    ///
+    /// It is safe to call at every start, because it does nothing on a disk that has or had the group. A node
+    /// whose disk was wiped does not create a second history, as long as a node that knew it is among its
+    /// peers, or is running and can connect to it. To allow for that connection, the first group on a disk
+    /// waits a few seconds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if an ID is zero, if the list lacks this node, is too long or contains a
+    /// forgotten node, or if the group exists with other founders. Returns [`Error::Unavailable`] if the
+    /// required nodes do not agree before the timeout, and [`Error::Stopped`] if this node has stopped.
     pub async fn found(&self, founders: impl IntoIterator<Item = NodeId>) -> Result<(), Error> {
         let founders = founders.into_iter().collect();
         if self.shared.found(self.group, &founders, self.timeout).await? {
@@ -88,8 +117,13 @@ impl<M: Machine> Raft<M> {
         Ok(())
     }
 
-    /// Makes this node a voter of a group that exists, unless it was removed from it. So it is safe at every start, but for a node that
-    /// shall stay a learner.
+    /// Makes this node a voter of an existing group, unless it was removed from that group.
+    ///
+    /// It is safe to call at every start, except on a node that should remain a learner.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`add_voter`](Self::add_voter).
     pub async fn join(&self) -> Result<(), Error> {
         self.shared.runs()?;
         let status = self.status().await;
@@ -100,76 +134,128 @@ impl<M: Machine> Raft<M> {
             return self.add_voter(self.shared.id).await;
         }
         match self.promote(self.shared.id).await {
-            Err(Error::Invalid(_)) => Ok(()), // it is no member any more
+            Err(Error::Invalid(_)) => Ok(()), // this node was removed
             promoted => promoted,
         }
     }
 
-    /// Adds a running node as a learner, which gets a snapshot and the log, and has no vote. Nothing happens if it is a member.
+    /// Adds the running `node` as a learner, which receives a snapshot and the log but does not vote. Does
+    /// nothing if the node is already a member.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the node was forgotten or the group has too many members. Returns
+    /// [`Error::Unavailable`] on a timeout, for example if the node has never connected.
     pub async fn add_learner(&self, node: NodeId) -> Result<(), Error> {
         self.change([(node, Goal::Member)]).await
     }
 
-    /// Makes a learner a voter, as soon as it has caught up. A large state may need a longer [timeout](Self::with_timeout).
+    /// Promotes a learner to a voter as soon as it has caught up. A large state may need a longer
+    /// [timeout](Self::with_timeout).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the node is not a member. Returns [`Error::Unavailable`] on a timeout,
+    /// for example if the node has not caught up.
     pub async fn promote(&self, node: NodeId) -> Result<(), Error> {
         self.change([(node, Goal::Voter)]).await
     }
 
-    /// [`add_learner`](Self::add_learner), then [`promote`](Self::promote). If that fails, the node stays a learner.
+    /// Adds `node` as a voter, by calling [`add_learner`](Self::add_learner) and then
+    /// [`promote`](Self::promote).
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of the step that failed. If the promotion fails, the node remains a learner.
     pub async fn add_voter(&self, node: NodeId) -> Result<(), Error> {
         self.add_learner(node).await?;
         self.promote(node).await
     }
 
-    /// Makes a voter a learner.
+    /// Demotes a voter to a learner.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the node is not a member or is the last voter, and
+    /// [`Error::Unavailable`] on a timeout.
     pub async fn demote(&self, node: NodeId) -> Result<(), Error> {
         self.change([(node, Goal::Learner)]).await
     }
 
-    /// Removes a member, be it dead, the leader, or this node. It drops its state of the group when it hears of that.
+    /// Removes `node` from the group. It may be down, be the leader, or be this node. The removed node
+    /// deletes its state of the group when it learns of the removal.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the node is the last voter, and [`Error::Unavailable`] on a timeout.
     pub async fn remove(&self, node: NodeId) -> Result<(), Error> {
         self.change([(node, Goal::Gone)]).await
     }
 
-    /// Adds `new` as a learner; when it has caught up, it becomes a voter and `old` leaves, in one change.
+    /// Replaces the member `old` with `new`. It adds `new` as a learner and waits until it has caught up. One
+    /// membership change then promotes `new` and removes `old`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if both nodes are the same, or if `old` is not a member and `new` is not
+    /// yet a voter. Otherwise returns the same errors as [`add_voter`](Self::add_voter).
     pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<(), Error> {
         if old == new {
             return Err(Error::Invalid(format!(
-                "{old} cannot replace itself: a new disk needs a new node id"
+                "{old} cannot replace itself: a new disk needs a new node ID"
             )));
         }
         let Members { voters, learners, .. } = self.members().await?;
         if !voters.contains(&old) && !learners.contains(&old) && !voters.contains(&new) {
-            return Err(Error::Invalid(format!("{old} is no member of {}", self.group)));
+            return Err(Error::Invalid(format!("{old} is not a member of {}", self.group)));
         }
         self.add_learner(new).await?;
         self.change([(new, Goal::Voter), (old, Goal::Gone)]).await
     }
 
-    /// Hands leadership to a voter, and waits until it leads.
+    /// Transfers leadership to the voter on `node`, and waits until it is the leader.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the node is not a voter, and [`Error::Unavailable`] if it does not take
+    /// over before the timeout.
     pub async fn transfer_leadership(&self, node: NodeId) -> Result<(), Error> {
         self.send(Request::Transfer(self.group, node), Bytes::new())
             .await
             .map(drop)
     }
 
-    /// The leader, the voters and the learners.
+    /// Returns the group's leader, voters and learners.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unavailable`] if no leader responds before the timeout, and [`Error::Stopped`] if
+    /// this node has stopped.
     pub async fn members(&self) -> Result<Members, Error> {
         decode(&self.send(Request::Members(self.group), Bytes::new()).await?)
     }
 
-    /// The replica on this node: role, term, positions, and at the leader each peer's progress. None: there is none with a state.
+    /// Returns the status of the local replica, including its role, term and log positions, and on the leader
+    /// each peer's progress. Returns `None` if this node has no initialized replica of the group.
     pub async fn status(&self) -> Option<Status> {
         self.shared.status(self.group).await
     }
 
-    /// The replica on this node whenever it changes; None at first. Ends with the node.
+    /// Returns a receiver that observes the status of the local replica. Its initial value is `None`, and the
+    /// channel closes when the node stops.
     pub fn watch(&self) -> watch::Receiver<Option<Status>> {
         self.shared.rafts.of(self.group).metrics()
     }
 
-    /// Takes a checkpoint of this node now, and lets go of the group's log here up to the index that it returns. A member that lacks some of
-    /// it gets a snapshot. The store takes checkpoints by itself, too.
+    /// Takes a checkpoint of this node now, and truncates the group's local log up to the returned index.
+    ///
+    /// A member that still lacks some of those entries then receives a snapshot. The store also takes
+    /// checkpoints automatically.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if this node has no replica of the group, [`Error::Unavailable`] if the
+    /// checkpoint does not complete before the timeout, and [`Error::Stopped`] if this node has stopped.
     pub async fn compact(&self) -> Result<u64, Error> {
         let raft = self.shared.rafts.of(self.group);
         let index = match self.shared.background.within(self.timeout, raft.snapshot()).await {

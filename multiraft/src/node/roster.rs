@@ -1,12 +1,17 @@
-//! What a node remembers of the others: where they are, and which disk is whose. Raft relies on disks that forget nothing, so a node that
-//! comes with another disk than before, or with an older copy of it, gets no link and is told to end. No vote or entry passes before
-//! both sides have written the other down.
+//! Maintains the roster, a node's durable record of the other nodes' addresses and disks.
 //!
-//! Each node tells its last starts, with a random number for each, and a copy lacks those that came after it was made. A disk that was
-//! told to end writes that down and starts no more: else a supervisor would restart it until it has nothing left to tell of. A copy made
-//! during the last start that the others saw cannot be told so; for that there is only `raft_core`'s watch for lapses.
+//! Raft assumes that disks never lose acknowledged data. So a node that returns with a different disk, or
+//! with an older copy of its disk, is refused a link and must stop. No vote or entry is exchanged before both
+//! sides have recorded each other durably.
 //!
-//! Nodes pass on whom they know and who is forgotten, so one that joins needs a single address, and refuses the same disks.
+//! Each node announces its most recent starts, with a random number for each. A copy of a disk lacks the
+//! starts that happened after the copy was made. A rejected node records the rejection on its disk and
+//! refuses to start again. Otherwise a supervisor would restart it until the revealing starts had dropped out
+//! of its list. This method cannot detect a copy made during the last start that the other nodes saw. Only
+//! the detection of lost state (lapses) in `raft_core` covers that case.
+//!
+//! Nodes share the nodes that they know and those that are forgotten. A joining node therefore needs only one
+//! address, and rejects the same disks as the others.
 
 use super::codec::{decode, encode_plain};
 use crate::parts::{Cause, OpenStorage, Rejection};
@@ -16,44 +21,46 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard};
 
-/// How many a node remembers and tells.
+/// The number of recent starts that a node stores and announces.
 const STARTS_MAX: usize = 8;
 
-/// What a node says of itself.
+/// The identity that a node announces when a link is established.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Introduction {
     pub(super) disk: [u8; 16],
     pub(super) address: String,
-    /// The largest entry that its log takes.
+    /// The size in bytes of the largest entry payload that the node's log accepts.
     pub(super) payload_bytes_max: usize,
-    /// Incarnations and their random numbers, the newest last.
+    /// The node's recent starts as pairs of an incarnation and a random number, oldest first.
     pub(super) starts: Vec<(u64, u32)>,
 }
 
-/// What is kept. Others learn from it who was met, the node itself included, and who is forgotten.
+/// The durable content of the roster. It is also sent to peers, which learn from it the known nodes
+/// (including the sender) and the forgotten ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Known {
     pub(super) met: BTreeMap<NodeId, Introduction>,
     pub(super) forgotten: BTreeSet<NodeId>,
-    /// Why this disk starts no more.
+    /// The reason why this disk was rejected. If it is set, the node refuses to start.
     pub(super) rejected: Option<String>,
-    /// The last start in which this node met another one.
+    /// The last incarnation in which this node admitted another node.
     pub(super) last_meeting: u64,
 }
 
-/// That, and the disk which keeps it.
+/// A node's record of the other nodes, together with the storage that persists it.
 pub(super) struct Roster {
     node: NodeId,
-    /// Named by the program, at this start.
+    /// The peer addresses that the application configured for this start.
     named: BTreeMap<NodeId, String>,
-    /// Never locked while a disk is waited for.
+    /// The current content of the roster. This lock is never held during disk I/O.
     known: Mutex<Known>,
-    /// Locked for a whole change. None once the node has stopped.
+    /// The storage, or `None` once the node has stopped. This lock is held for the whole of a change, which
+    /// serializes changes.
     storage: Mutex<Option<Box<dyn OpenStorage>>>,
 }
 
 impl Introduction {
-    /// Of a start, without those before.
+    /// Creates an introduction that lists only the current start.
     pub(super) fn new(disk: [u8; 16], incarnation: u64, address: String, payload_bytes_max: usize) -> Self {
         Introduction {
             disk,
@@ -67,19 +74,21 @@ impl Introduction {
         self.disk == seen.disk && seen.starts.last().is_some_and(|last| self.starts.contains(last))
     }
 
-    /// Why the node that was seen so cannot be the one that says `told`.
+    /// Compares a node's recorded introduction, `self`, with its new one, `told`. Returns the reason if the
+    /// new one shows a different or rolled-back disk.
     fn contradicts(&self, told: &Introduction) -> Option<&'static str> {
         if self.disk != told.disk {
             return Some("is known with another disk: this one was emptied or replaced");
         }
         let (seen, oldest) = (self.starts.last()?, told.starts.first()?);
         let lacks = oldest.0 <= seen.0 && !told.starts.contains(seen);
-        lacks.then_some("comes with an older copy of its disk")
+        lacks.then_some("was started with an older copy of its disk")
     }
 }
 
 impl Roster {
-    /// Adds this start to what the disk has kept.
+    /// Loads the roster from the stored bytes `kept`, and durably adds the current start. Fails if the disk
+    /// was rejected before or does not match the roster.
     pub(super) fn begin(
         node: NodeId,
         mut own: Introduction,
@@ -104,7 +113,8 @@ impl Roster {
                 storage.keep_roster(&encode_plain(&known))?;
                 return Err(why.into());
             }
-            // Starts that nobody saw must not push out the last one that somebody did.
+            // Keep the last start that a peer saw, even if later starts that no peer saw would push it out of
+            // the list.
             let recent = before.starts.len().saturating_sub(STARTS_MAX - 1);
             let (old, recent) = before.starts.split_at(recent);
             let seen = old.iter().filter(|start| start.0 == known.last_meeting);
@@ -120,7 +130,7 @@ impl Roster {
         })
     }
 
-    /// What this node says of itself.
+    /// Returns this node's encoded introduction.
     pub(super) fn introduction(&self) -> Vec<u8> {
         encode_plain(&self.known().met[&self.node])
     }
@@ -131,7 +141,7 @@ impl Roster {
             .expect("nothing panics while it holds the roster")
     }
 
-    /// The other nodes that are not forgotten, and where they are.
+    /// Returns the addresses of all other nodes that are not forgotten.
     pub(super) fn peers(&self) -> BTreeMap<NodeId, String> {
         let known = self.known();
         let met = known.met.iter().map(|(node, met)| (node, &met.address));
@@ -140,7 +150,8 @@ impl Roster {
         others.map(|(node, address)| (*node, address.clone())).collect()
     }
 
-    /// The largest entry that the log of every node takes: a follower would never get past a larger one.
+    /// Returns the largest entry payload that the logs of all known nodes accept. A larger entry would block
+    /// a follower's replication forever.
     pub(super) fn payload_bytes_max(&self) -> usize {
         let known = self.known();
         let each = known.met.values().map(|met| met.payload_bytes_max);
@@ -149,18 +160,19 @@ impl Roster {
 
     pub(super) fn banned(&self, node: NodeId) -> Option<Rejection> {
         self.known().forgotten.contains(&node).then(|| Rejection {
-            words: format!("{node} was forgotten by its cluster: let it join as a new node, with an unused id and an empty disk"),
+            words: format!("{node} was forgotten by its cluster: let it join as a new node, with an unused ID and an empty disk"),
             is_final: true,
         })
     }
 
-    /// Judges a node, and writes it down. True: that was news.
+    /// Checks a node's introduction against the roster and records it durably. Returns `true` if the roster
+    /// changed.
     pub(super) fn admit(&self, node: NodeId, introduction: &[u8]) -> Result<bool, Rejection> {
         let rejection = |words, is_final| Rejection { words, is_final };
         let told: Introduction = decode(introduction)
             .map_err(|_| rejection(format!("{node} was not started by multiraft's builder"), false))?;
         if node == self.node {
-            return Err(rejection(format!("{node} runs already"), false));
+            return Err(rejection(format!("{node} is already running"), false));
         }
         let mut verdict = Ok(());
         let changed = self.change(|known| {
@@ -177,7 +189,8 @@ impl Roster {
         verdict.and(changed.map_err(|why| rejection(why, false)))
     }
 
-    /// Takes over what another node knows, as far as it continues what was seen here. True: there was news.
+    /// Merges another node's roster into this one, skipping introductions that do not continue the history
+    /// recorded here. Returns `true` if the roster changed.
     pub(super) fn learn(&self, theirs: Known) -> Result<bool, String> {
         self.change(|known| {
             known.forgotten.extend(theirs.forgotten);
@@ -191,14 +204,15 @@ impl Roster {
         })
     }
 
-    /// This disk starts no more.
+    /// Durably marks this disk as rejected, so that the node refuses to start on it again.
     pub(super) fn reject(&self, why: &str) {
         if let Err(why) = self.change(|known| known.rejected = Some(why.to_owned())) {
-            tracing::error!(%why, "this disk may be started again, and must not be");
+            tracing::error!(%why, "cannot record the rejection; do not restart this node on this disk");
         }
     }
 
-    /// Nobody acts on a change before it is durable.
+    /// Applies `change` to the roster and returns `true` if it changed anything. The new content becomes
+    /// visible only after it is durable.
     fn change(&self, change: impl FnOnce(&mut Known)) -> Result<bool, String> {
         let storage = self.storage();
         let storage = storage.as_ref().ok_or("the node has stopped")?;
@@ -213,7 +227,8 @@ impl Roster {
         Ok(true)
     }
 
-    /// Whether a replica of the group lived on this disk, and was removed.
+    /// Returns `true` if this disk has a tombstone for `group`, which means that its replica here was
+    /// removed.
     pub(super) fn has_buried(&self, group: GroupId) -> bool {
         self.storage()
             .as_ref()
@@ -227,4 +242,5 @@ impl Roster {
     }
 }
 
-const ADVICE: &str = "bring its newest disk back, whole, or let it join as a new node, with an unused id and an empty disk, and replace the old one";
+const ADVICE: &str =
+    "restore its latest complete disk, or replace it with a new node that has an unused ID and an empty disk";

@@ -1,4 +1,6 @@
-//! Takes a request to whoever can answer it, again and again until the time is over. A write is sent again only after a definite refusal.
+//! Routes a request to a node that can serve it, and retries until the timeout.
+//!
+//! A write is retried only after a definite refusal, so it takes effect at most once.
 
 use super::Error;
 use super::calls::{Attempt, Miss, Request};
@@ -12,10 +14,11 @@ use tokio::time::Instant;
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// A write is not sent again with less time left.
+/// The minimum remaining time for retrying a write. For short timeouts, a quarter of the timeout applies
+/// instead.
 const LAST_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
-/// Waits between attempts, twice as long each time.
+/// Exponential backoff between attempts. It holds the next delay, which doubles up to `PAUSE_MAX`.
 pub(super) struct Pauses(Duration);
 
 impl Pauses {
@@ -23,7 +26,7 @@ impl Pauses {
         Pauses(PAUSE_MIN)
     }
 
-    /// An error once the node has stopped.
+    /// Sleeps for the next backoff delay. Returns an error if the node has stopped.
     pub(super) async fn wait(&mut self, shared: &Shared) -> Result<(), Error> {
         shared.runs()?;
         shared.background.after(self.0).await;
@@ -32,20 +35,21 @@ impl Pauses {
     }
 }
 
-/// One request on its way.
+/// A request that is being routed, with the state needed to retry it.
 pub(super) struct Journey<'a> {
     pub(super) shared: &'a Shared,
     pub(super) group: GroupId,
     pub(super) request: Request,
     pub(super) body: Bytes,
-    /// Whom to ask while this node has no replica: the last one that answered.
+    /// The ID of the node that last served a request for this group. It is tried first while this node has no
+    /// replica.
     pub(super) guide: &'a AtomicU64,
 }
 
-/// What is said if the time ends now.
+/// The progress of a request, which determines the error to return if it times out.
 struct Standing {
     obstacle: String,
-    /// A write is under way.
+    /// Whether a write is in flight, in which case a timeout makes its outcome unknown.
     is_open: bool,
 }
 
@@ -53,7 +57,7 @@ impl Journey<'_> {
     pub(super) async fn run(self, timeout: Duration) -> Result<Bytes, Error> {
         self.shared.runs()?;
         let mut standing = Standing {
-            obstacle: "no answer came: is a majority of the voters up?".to_owned(),
+            obstacle: "no response: is a majority of the voters up?".to_owned(),
             is_open: false,
         };
         let attempts = self.attempts(timeout, &mut standing);
@@ -76,20 +80,22 @@ impl Journey<'_> {
                 Err(Miss::Failed(Error::Unknown)) if !is_write => {}
                 Err(Miss::Failed(error)) => return Err(error),
                 Err(Miss::Later(why) | Miss::Unreachable(why)) => standing.obstacle = why,
-                Err(Miss::Leader(_)) => standing.obstacle = "leadership changes".to_owned(),
+                Err(Miss::Leader(_)) => standing.obstacle = "the leader is changing".to_owned(),
                 Err(Miss::NoReplica) => {
                     standing.obstacle = format!("no node that was asked has {}: was it founded?", self.group);
                 }
             }
             pauses.wait(self.shared).await?;
-            // An attempt that the end of the time cuts off would turn a definite refusal into `Unknown`.
+            // Do not retry a write shortly before the timeout. If the timeout interrupted that attempt, a
+            // definite refusal would become `Unknown`.
             if is_write && began.elapsed() + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout {
                 return Err(Error::Unavailable(std::mem::take(&mut standing.obstacle)));
             }
         }
     }
 
-    /// Here first: a replica knows its leader better than any cache.
+    /// Makes one attempt to serve the request. Tries the local replica first, because it knows the current
+    /// leader better than any cache.
     async fn attempt(&self, waited: Duration) -> Attempt {
         let shared = self.shared;
         let attempt = match shared.ask(shared.id, &self.request, &self.body).await {
@@ -125,7 +131,9 @@ impl Journey<'_> {
         }
     }
 
-    /// The network takes seconds to give a dead node up; the group has another leader long before.
+    /// Forwards the request to `leader`, and gives up with `Unknown` if the local replica learns of a
+    /// different leader. The network takes seconds to detect a dead node, and the group elects a new leader
+    /// much sooner.
     async fn ask_leader(&self, leader: NodeId) -> Attempt {
         let deposed = async {
             loop {
@@ -148,7 +156,7 @@ impl Journey<'_> {
         }
     }
 
-    /// Asks every other node except the `skipped` ones in turn, from the guide on, until one takes the request.
+    /// Sends the request to each peer that is not in `skipped`, starting with `guide`, until one serves it.
     async fn ask_around(&self, skipped: &[NodeId]) -> Attempt {
         let mut nodes: Vec<NodeId> = self.shared.roster.peers().into_keys().collect();
         nodes.retain(|node| !skipped.contains(node));

@@ -1,4 +1,4 @@
-//! What a node's handles share, and how it answers a request: its own, or another node's.
+//! Holds the state that a node's handles share, and serves requests from this node and from its peers.
 
 use super::Error;
 use super::adapter::{Living, PeerList};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-/// One running node, without the type of its machine.
+/// The shared state of a running node, which is independent of its state machine's type.
 pub(super) struct Shared {
     pub(super) id: NodeId,
     pub(super) options: Options,
@@ -27,25 +27,25 @@ pub(super) struct Shared {
     pub(super) living: Living,
     pub(super) peers: PeerList,
     pub(super) promises: Promises,
-    /// By then, running nodes that know this one have called it.
+    /// The time by which all running nodes that know this node should have connected to it.
     pub(super) called_by: Instant,
     pub(super) background: Background,
     pub(super) signals: Arc<Signals>,
-    /// Whether the program here can read a command.
+    /// A function that checks whether this node's application can decode a command's payload.
     pub(super) check: fn(&[u8]) -> Result<(), Error>,
 }
 
-/// What the network may tell before the rest of the node exists.
+/// Notifications that the network can raise, even before the rest of the node has been constructed.
 #[derive(Default)]
 pub(super) struct Signals {
-    /// The roster changed, or somebody who may not know it is linked.
+    /// Notified when the roster should be sent to the peers, because it changed or a link came up.
     pub(super) news: Notify,
-    /// Why the node has stopped.
+    /// The reason why the node has stopped, or `None` while it runs.
     pub(super) ended: watch::Sender<Option<String>>,
 }
 
 impl Signals {
-    /// Stops the workers. The first reason stays.
+    /// Stops the workers and records `why` as the reason, unless an earlier reason is recorded.
     pub(super) fn end(&self, intake: &Intake, why: String) {
         self.ended.send_modify(|ended| {
             ended.get_or_insert(why);
@@ -61,18 +61,19 @@ impl Signals {
 }
 
 impl Shared {
-    /// An error once the node has stopped.
+    /// Returns `Error::Stopped` if the node has stopped, and `Ok` while it runs.
     pub(super) fn runs(&self) -> Result<(), Error> {
         let why = self.signals.ended.borrow().clone();
         why.map_or(Ok(()), |why| Err(Error::Stopped(why)))
     }
 
-    /// Whether a node that cannot be reached may only not be linked yet.
+    /// Returns `true` shortly after the start, while an unreachable node may be running but not connected
+    /// yet.
     pub(super) fn is_starting(&self) -> bool {
         Instant::now() < self.called_by
     }
 
-    /// Asks one node, once.
+    /// Sends `request` to `node` once, without retries. If `node` is this node, serves the request locally.
     pub(super) async fn ask(&self, node: NodeId, request: &Request, body: &Bytes) -> Attempt {
         if node == self.id {
             return self.answer(request, body).await;
@@ -89,7 +90,7 @@ impl Shared {
         }
     }
 
-    /// Answers another node's call.
+    /// Serves a call from another node and returns the encoded reply.
     pub(super) async fn serve(&self, call: Bytes) -> Bytes {
         let attempt = async {
             let (request, body) = unpack(&call)?;
@@ -124,18 +125,20 @@ impl Shared {
         if payload.len() > most {
             return Err(too_large(payload.len(), most).into());
         }
-        // A command that is committed and cannot be read would end every replica.
+        // Reject a command that cannot be decoded, because committing it would make every replica exit.
         (self.check)(payload)?;
         Ok(self.rafts.of(group).write(payload.clone()).await?)
     }
 
-    /// Whether this disk holds a state of the group, or did. A group leaves the living only when its tombstone is durable.
+    /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,
+    /// because a group is removed from `living` only after its tombstone is durable.
     pub(super) fn has_or_had(&self, group: GroupId) -> bool {
         let is_living = self.living.lock().contains_key(&group);
         is_living || self.roster.has_buried(group)
     }
 
-    /// The replica here, as it is now; None also while it waits for its first snapshot.
+    /// Returns the current status of the local replica. Returns `None` if there is no replica, or if it is
+    /// still waiting for its first snapshot.
     pub(super) async fn status(&self, group: GroupId) -> Option<Status> {
         let status = self.rafts.of(group).status().await;
         status.filter(|status| !status.membership.nodes.is_empty())

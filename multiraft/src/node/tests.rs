@@ -1,4 +1,4 @@
-//! Nodes with real threads, over disks and a network in memory.
+//! Fixtures for testing the `node` API with real threads, in-memory disks and an in-memory network.
 
 mod calls;
 mod disks;
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const GROUP: GroupId = GroupId(1);
-/// For what must come, on a machine that may be starved.
+/// The timeout for operations that must succeed. It is long enough for an overloaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// For what must not.
+/// The timeout for operations that are expected to time out.
 const BRIEFLY: Duration = Duration::from_secs(1);
 
-/// Words: their number in memory, and each in a row.
+/// A test machine that stores each word as a row, and counts the applied commands in memory.
 #[derive(Default, Serialize, Deserialize)]
 struct Diary {
     count: u64,
@@ -28,7 +28,7 @@ struct Diary {
 enum Command {
     Note(String),
     Erase(String),
-    /// Is written without its field, and so cannot be read.
+    /// A command that is serialized without its field, and therefore cannot be decoded.
     Broken {
         #[serde(skip_serializing)]
         _field: u8,
@@ -45,7 +45,7 @@ struct Found {
 impl Machine for Diary {
     type Command = Command;
     type Answer = u64;
-    /// A prefix of words; None: the clock instead.
+    /// A prefix of the words to return, or `None` to read the group clock instead.
     type Query = Option<String>;
     type Found = Found;
 
@@ -92,7 +92,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes 1 to `count`, without a group.
+    /// Starts nodes 1 to `count` without creating a group.
     fn of(count: u64) -> Cluster {
         let mut cluster = Cluster::default();
         cluster.options.timeout = PATIENCE;
@@ -100,7 +100,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same, and 1 to 3 have noted `first`.
+    /// Starts nodes 1 to `count`, bootstraps the group on nodes 1 to 3, and writes the word `first`.
     async fn founded(count: u64) -> Cluster {
         let cluster = Cluster::of(count);
         cluster.raft(1).found(ids([1, 2, 3])).await.expect("all run");
@@ -129,7 +129,7 @@ impl Cluster {
         self.nodes[&id].raft(GROUP)
     }
 
-    /// Whatever elections come between.
+    /// Writes `word` through node `id`, and retries if an election makes the outcome unknown.
     async fn note(&self, id: u64, word: &str) {
         let mut written = Err(Error::Unknown);
         while written == Err(Error::Unknown) {
@@ -138,7 +138,7 @@ impl Cluster {
         written.expect("a majority runs");
     }
 
-    /// What the replica on this node holds.
+    /// Returns the words in the replica on node `id`.
     async fn words(&self, id: u64) -> Vec<String> {
         self.until(id, |status| status.is_some_and(|status| status.applied.0 > 0))
             .await;
@@ -149,18 +149,18 @@ impl Cluster {
 
     async fn until(&self, id: u64, holds: impl Fn(Option<&Status>) -> bool) {
         let mut watch = self.raft(id).watch();
-        self.raft(id).status().await; // so that the watch has been told
+        self.raft(id).status().await; // waits until the watch has its first status
         let waited = tokio::time::timeout(PATIENCE, watch.wait_for(|status| holds(status.as_ref()))).await;
         waited.expect("in time").expect("the node runs");
     }
 
-    /// Voters and learners.
+    /// Returns the node IDs of the voters and of the learners, queried through node `id`.
     async fn members(&self, id: u64) -> [Vec<u64>; 2] {
         let members = self.raft(id).members().await.expect("a majority runs");
         [members.voters, members.learners].map(|nodes| nodes.iter().map(|node| node.0).collect())
     }
 
-    /// Why the node stops.
+    /// Waits until node `id` stops by itself, and returns the reason.
     async fn stopped(&self, id: u64) -> String {
         let stopped = tokio::time::timeout(PATIENCE, self.nodes[&id].stopped()).await;
         stopped.expect("it stops").to_string()

@@ -1,5 +1,7 @@
-//! What `node::Builder` takes: a [`Storage`] and a [`Network`] that are not open yet. store-redb and transport-quic have one each, and
-//! `testing` has both in memory. Only who brings a disk or a network of their own needs this module.
+//! Defines the [`Storage`] and [`Network`] traits, which `node::Builder` opens when it starts a node.
+//!
+//! store-redb implements the storage, transport-quic implements the network, and `testing` has in-memory
+//! versions of both. You only need this module to implement your own.
 
 mod network;
 mod storage;
@@ -7,5 +9,5 @@ mod storage;
 pub use network::{Answer, Arrivals, CallFault, Caller, Network, OpenNetwork, Rejection};
 pub use storage::{OpenStorage, Opened, Owner, Rows, Storage, Visit};
 
-/// Why a part did not open, in its own terms.
+/// An error of any type from a storage, a network or a state machine.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;

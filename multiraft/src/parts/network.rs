@@ -1,4 +1,5 @@
-//! A node's network: links to nodes that were admitted, and on them frames, snapshots and calls.
+//! Defines the traits for a node's network, which carries frames, snapshots and calls over links to admitted
+//! nodes.
 
 use super::Cause;
 use crate::bulk::BulkSink;
@@ -9,87 +10,109 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A network that is not open yet.
+/// A network that is configured but not yet open.
 pub trait Network {
-    /// Names the cluster: a disk that was made in another one is refused.
+    /// Returns the ID of the cluster. The storage rejects a disk that was created for another cluster.
     fn cluster(&self) -> [u8; 16];
-    /// Where others reach this node. It tells them.
+    /// Returns the address that this node, whose ID is `node`, advertises to other nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the network's configuration is invalid for this node.
     fn address(&self, node: NodeId) -> Result<String, Cause>;
-    /// Nodes that the program named, and where they are. These addresses count more than what the nodes say of themselves.
+    /// Returns the peer addresses that the application configured. They take precedence over the addresses
+    /// that the peers advertise.
     fn peers(&self) -> BTreeMap<NodeId, String>;
-    /// How long it takes at most until a running node that knows this one has called it.
+    /// Returns the longest time that a running node which knows this node can take to connect to it.
     fn calling_time(&self) -> Duration;
-    /// Begins to listen, and to keep links to the caller's peers.
+    /// Starts listening and maintaining links to the peers in `caller`. Incoming traffic is delivered to
+    /// `arrivals`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the network cannot start, for example because its address is in use.
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause>;
 }
 
-/// Who opens a network.
+/// The identity and known peers of the node that opens a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The node.
+    /// The ID of the node.
     pub node: NodeId,
-    /// Counts its starts.
+    /// The node's incarnation, which increases with every start.
     pub incarnation: u64,
-    /// For [`Arrivals::admit`] on every other node.
+    /// The bytes that the network must pass to [`Arrivals::admit`] on every other node.
     pub introduction: Vec<u8>,
-    /// The nodes that it knows already, and where they are.
+    /// The addresses of the peers that the node already knows.
     pub peers: BTreeMap<NodeId, String>,
 }
 
-/// Takes the answer to a call. Must not block.
+/// A callback that receives the reply to a call, or the reason why there is none. It must not block.
 pub type Answer = Box<dyn FnOnce(Result<Bytes, CallFault>) + Send>;
 
-/// Why a call has no answer.
+/// The reason why a call failed without a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallFault {
-    /// It certainly did not arrive, for this reason.
+    /// The request definitely did not reach the other node. The text gives the reason.
     NotSent(String),
-    /// It may have arrived.
+    /// The request may have reached the other node, so its outcome is unknown.
     Lost,
 }
 
-/// An open network.
+/// A running network, which adds peer management and calls to [`RaftNetwork`].
 pub trait OpenNetwork: RaftNetwork {
-    /// Keeps a link to this node from now on, or tells where it is now.
+    /// Starts maintaining a link to `node`, or updates its address if it is already a peer.
     fn set_peer(&self, node: NodeId, address: &str);
-    /// Ends the link to this node.
+    /// Closes the link to `node` and stops maintaining it.
     fn remove_peer(&self, node: NodeId);
-    /// Delivers up to [`PAYLOAD_BYTES_MAX`](crate::limits::PAYLOAD_BYTES_MAX) at most once. `answer` is called once in any case. Never blocks.
+    /// Sends a request of up to [`PAYLOAD_BYTES_MAX`](crate::limits::PAYLOAD_BYTES_MAX) bytes to node `to`,
+    /// which receives it at most once. Never blocks, and calls `answer` exactly once.
     fn call(&self, to: NodeId, payload: Bytes, answer: Answer);
-    /// Ends all links. When this returns, nothing arrives any more, and the address is free.
+    /// Closes all links. After this returns, nothing more is delivered and the address is free.
     fn close(&self);
 }
 
-/// Why a node gets no link.
+/// The reason why a node is refused a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejection {
-    /// For both sides' logs.
+    /// A description of the reason, for the logs of both nodes.
     pub words: String,
-    /// It never will: the network calls [`Arrivals::rejected`] on that node.
+    /// Whether the rejection is permanent. If so, the network must call [`Arrivals::rejected`] on the
+    /// rejected node.
     pub is_final: bool,
 }
 
-/// What an open network calls. `from` is always the node as the network authenticated it. Snapshots go to the [`BulkSink`]. No call
-/// blocks, unless it says so.
+/// The callbacks through which an open network delivers traffic and events to its node.
+///
+/// `from` is always the sender as authenticated by the network. Snapshots are delivered through [`BulkSink`].
+/// No method blocks unless its documentation says so.
 pub trait Arrivals: BulkSink {
-    /// May there be a link? Asked on both sides before anything else of it is delivered, also about a node that is no peer yet: if it is
-    /// admitted, `set_peer` follows. May write a small file.
+    /// Decides whether a link to `node` is allowed. This method may block to write a small file.
+    ///
+    /// The network must call it on both sides before it delivers anything else from the link. It must also
+    /// call it for a node that is not a peer yet. If that node is admitted, a call of `set_peer` follows.
+    ///
+    /// # Errors
+    ///
+    /// Returns the rejection if the link must be refused.
     fn admit(&self, node: NodeId, introduction: &[u8]) -> Result<(), Rejection>;
-    /// Why this node gets no link, whatever it says.
+    /// Returns the rejection for `node` if it is banned regardless of its introduction.
     fn banned(&self, node: NodeId) -> Option<Rejection>;
-    /// A link came up.
+    /// Reports that a link to `node` came up.
     fn linked(&self, node: NodeId);
-    /// A frame.
+    /// Delivers a frame of Raft messages from node `from`.
     fn frame(&self, from: NodeId, frame: Bytes);
-    /// Frames of entries to this node were dropped, because too many wait.
+    /// Reports that frames with entries for `node` were dropped because the send queue was full.
     fn congested(&self, node: NodeId);
-    /// A call. If `reply` is dropped, the caller hears [`CallFault::Lost`].
+    /// Delivers a request from node `from`. If `reply` is dropped without being called, the sender gets
+    /// [`CallFault::Lost`].
     fn call(&self, from: NodeId, payload: Bytes, reply: Box<dyn FnOnce(Bytes) + Send>);
-    /// Another node has rejected this one finally. It stops, and its disk starts no more. May write a small file.
+    /// Reports that a peer has rejected this node permanently. The node stops, and refuses to start on this
+    /// disk again. This method may block to write a small file.
     fn rejected(&self, why: String);
-    /// The network is lost for good: the node stops.
+    /// Reports that the network has failed permanently, which stops the node.
     fn lost(&self, why: String);
 }

@@ -1,4 +1,5 @@
-//! A node's disk: the logs of its workers, the rows of its groups, and one small record of its own.
+//! Defines the traits for a node's storage, which holds the logs of its workers, the rows of its groups and
+//! its roster of peers.
 
 use super::Cause;
 use crate::snapshot::SnapshotStaging;
@@ -8,75 +9,90 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// A disk that is not open yet.
+/// A node's storage (its disk) that is configured but not yet open.
 pub trait Storage {
-    /// One worker's log.
+    /// The type of one worker's Raft log.
     type Log: RaftStorage + Send + 'static;
 
-    /// Opens it, or makes it where there is nothing. Must fail if it is another owner's, or in use.
+    /// Opens the storage, or creates it if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read or created. It must also fail if the storage belongs to
+    /// another node or cluster, or is in use.
     fn open(self, owner: Owner) -> Result<Opened<Self::Log>, Cause>;
 }
 
-/// Who opens a disk.
+/// The identity and worker count of the node that opens a storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Owner {
-    /// The cluster, as the network names it.
+    /// The cluster ID, as reported by the network.
     pub cluster: [u8; 16],
-    /// The node.
+    /// The ID of the node.
     pub node: NodeId,
-    /// How many workers it runs; this may change from start to start. Group g belongs to worker `g % workers`.
+    /// The number of workers, which may change between starts. Group `g` belongs to worker `g % workers`.
     pub workers: usize,
 }
 
-/// What opening found.
+/// The contents and handles of a storage that was just opened.
 pub struct Opened<L> {
     /// The log and the rows of each worker.
     pub workers: Vec<(L, Box<dyn Rows>)>,
-    /// Every group.
+    /// All groups that were restored from the storage.
     pub groups: Vec<RestoredGroup>,
-    /// Made at random with the disk: one that was emptied has another.
+    /// A random ID that is generated when the storage is created. A wiped disk gets a new ID.
     pub disk: [u8; 16],
-    /// Counts the starts; already durable.
+    /// The number of this start, which increases every time. It must already be durable.
     pub incarnation: u64,
-    /// What [`OpenStorage::keep_roster`] kept last; empty on a new disk.
+    /// The bytes last passed to [`OpenStorage::keep_roster`], or empty on a new disk.
     pub roster: Vec<u8>,
-    /// The rest.
+    /// The part of the storage that all workers share.
     pub storage: Box<dyn OpenStorage>,
 }
 
-/// What all workers share of an open disk.
+/// The operations on an open storage that are not specific to one worker.
 pub trait OpenStorage: Send + Sync {
-    /// Called once, before anything is submitted; `sinks[w]` hears worker w's completions.
+    /// Starts the storage, which must report the completions of worker `w` to `sinks[w]`. It is called once,
+    /// before any write is submitted.
     fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>);
-    /// The way in for snapshots.
+    /// Returns the staging area for incoming snapshots.
     fn staging(&self) -> Arc<dyn SnapshotStaging>;
-    /// Whether there is a tombstone of the group.
+    /// Returns `true` if the storage has a tombstone for `group`.
     fn has_buried(&self, group: GroupId) -> bool;
-    /// Replaces what the node knows of other nodes, whole or not at all, and returns when that is durable. Rare, and small.
+    /// Atomically replaces the roster, which is the node's record of its peers, and returns once it is
+    /// durable. Calls are rare, and the roster is small.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the roster cannot be written durably.
     fn keep_roster(&self, roster: &[u8]) -> std::io::Result<()>;
-    /// The workers have stopped. When this returns, the disk can be opened again.
+    /// Closes the storage after the workers have stopped. When this returns, the storage can be opened again.
     fn close(self: Box<Self>);
 }
 
-/// Takes a key and its value; says whether the scan goes on.
+/// A scan callback that receives a key and its value, and returns whether the scan should continue.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// The applied state of one worker's groups: ordered keys and values for each. Reads see every write at once. A checkpoint makes durable
-/// what was frozen for it and no more, and a snapshot is read from that. As in the log, what cannot be read or written ends the process.
+/// The applied state of one worker's groups, as one ordered key-value map per group.
+///
+/// Reads see every write immediately. A checkpoint makes exactly the frozen state durable, and snapshots are
+/// read from that state. As with the log, a failed read or write must terminate the process.
 pub trait Rows: Send {
-    /// The value of a key. A group without a birth has none.
+    /// Returns the value of `key` in `group`. Returns `None` if the key does not exist or the group was never
+    /// created.
     fn get(&self, group: GroupId, key: &[u8]) -> Option<Bytes>;
-    /// Visits the keys in `[start, end)` in byte order.
+    /// Calls `visit` for each key of `group` in `[start, end)`, in byte order.
     fn scan(&self, group: GroupId, start: &[u8], end: &[u8], visit: &mut Visit<'_>);
-    /// Sets a key.
+    /// Sets `key` to `value` in `group`.
     fn put(&mut self, group: GroupId, key: &[u8], value: Bytes);
-    /// Removes a key, present or not.
+    /// Deletes `key` from `group`. Does nothing if the key does not exist.
     fn delete(&mut self, group: GroupId, key: &[u8]);
-    /// Everything written so far belongs to the cut. `applied` has the groups that changed since the last one, and how far they are now.
+    /// Freezes all writes so far as the state for the checkpoint cut `cut`. `applied` lists the groups that
+    /// changed since the previous cut, each with its last applied entry.
     fn freeze(&mut self, cut: CutId, applied: &[(GroupId, EntryId)]);
-    /// A snapshot was installed: its rows are the group's from now on.
+    /// Replaces the rows of `group` with those of the snapshot that was just installed.
     fn install(&mut self, group: GroupId);
-    /// The group's replica is gone, and its rows with it.
+    /// Discards the rows of `group`, because its replica was removed.
     fn forget(&mut self, group: GroupId);
 }

@@ -1,5 +1,7 @@
-//! What every network must do with bulk streams: whole, in order, unchanged and acknowledged, or nothing; words of a
-//! refusal reach the sender; a slow receiver holds the sender and nobody else.
+//! A conformance suite for the bulk streams of a network implementation.
+//!
+//! A stream must arrive whole, in order and unchanged and be acknowledged, or else leave nothing behind. The
+//! reason for a refusal must reach the sender. A slow receiver must slow down only the sender of that stream.
 
 use super::NetworkHarness;
 use crate::bulk::{
@@ -14,30 +16,33 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-/// How long anything may take.
+/// The timeout for every wait in the suite.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a receiver met.
+/// An event that a [`BulkRecorder`] observed on an incoming bulk stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum BulkSeen {
-    /// A stream began.
+    /// A stream started. Holds the sender and the stream's header.
     Began(NodeId, Bytes),
-    /// It ended whole, with these bytes.
+    /// A stream completed. Holds all its bytes.
     Finished(Vec<u8>),
-    /// It was dropped after so many bytes.
+    /// A stream was dropped before it completed. Holds the number of bytes received.
     Dropped(usize),
 }
 
-/// A sink for tests: records, refuses what its header tells it to, and can be held up.
+/// A bulk sink for tests that records its streams and can be paused.
+///
+/// It refuses a stream immediately if the header is `refuse at once`, and after 1 MiB if it is
+/// `refuse later`.
 #[derive(Clone)]
 pub struct BulkRecorder {
     seen: Arc<Mutex<Sender<BulkSeen>>>,
-    /// True while receivers must wait.
+    /// A flag that is `true` while receivers are paused, and the condition variable on which they wait.
     gate: Arc<(Mutex<bool>, Condvar)>,
 }
 
 impl BulkRecorder {
-    /// The recorder and what it tells.
+    /// Creates a recorder, and returns it with the channel on which it reports events.
     pub fn new() -> (BulkRecorder, Receiver<BulkSeen>) {
         let (sender, seen) = channel();
         let recorder = BulkRecorder {
@@ -47,14 +52,14 @@ impl BulkRecorder {
         (recorder, seen)
     }
 
-    /// Holds up every receiver, or lets them go on.
+    /// Pauses all receivers of this recorder if `held` is `true`, and resumes them otherwise.
     pub fn hold(&self, held: bool) {
         *self.gate.0.lock().expect("nobody panics with it") = held;
         self.gate.1.notify_all();
     }
 
     fn tell(&self, seen: BulkSeen) {
-        // The test may be over.
+        // Sending fails if the test has already finished.
         let _ = self.seen.lock().expect("nobody panics with it").send(seen);
     }
 }
@@ -76,7 +81,7 @@ impl BulkSink for BulkRecorder {
 
 struct Taking {
     recorder: BulkRecorder,
-    /// Refuse after so many bytes.
+    /// The number of bytes after which the receiver refuses the stream, if any.
     refuses: Option<usize>,
     bytes: Vec<u8>,
     finished: bool,
@@ -109,7 +114,7 @@ impl Drop for Taking {
     }
 }
 
-/// A source for tests: a run of bytes in pieces, which may fail at a point.
+/// A bulk source for tests that yields a fixed buffer in pieces, and can fail at the end.
 pub struct BulkRun {
     left: Bytes,
     piece: usize,
@@ -118,23 +123,28 @@ pub struct BulkRun {
     outcome: Sender<BulkOutcome>,
 }
 
-/// What a test keeps of a source.
+/// A handle through which a test observes the progress and outcome of a [`BulkRun`].
 pub struct BulkWatch {
-    /// Bytes pulled so far.
+    /// The number of bytes that the network has read from the source so far.
     pub pulled: Arc<AtomicUsize>,
     outcome: Receiver<BulkOutcome>,
 }
 
 impl BulkWatch {
-    /// Waits for the end.
+    /// Waits for the stream to end and returns its outcome.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no outcome is reported within 60 seconds.
     pub fn outcome(&self) -> BulkOutcome {
         let outcome = self.outcome.recv_timeout(PATIENCE);
-        outcome.expect("the source hears of the end")
+        outcome.expect("the source must receive an outcome")
     }
 }
 
 impl BulkRun {
-    /// All of `bytes`, in pieces of this size; after them the source fails, or ends.
+    /// Creates a source that yields `bytes` in pieces of `piece` bytes, and a handle to observe it. If
+    /// `fails` is `true`, the source returns an error instead of ending normally.
     pub fn new(bytes: Bytes, piece: usize, fails: bool) -> (Box<BulkRun>, BulkWatch) {
         let (sender, outcome) = channel();
         let pulled = Arc::new(AtomicUsize::new(0));
@@ -162,12 +172,16 @@ impl BulkSource for BulkRun {
     }
 
     fn ended(self: Box<Self>, outcome: BulkOutcome) {
-        // The test may be over.
+        // Sending fails if the test has already finished.
         let _ = self.outcome.send(outcome);
     }
 }
 
-/// Runs every check, each with a harness of its own.
+/// Runs all conformance checks for bulk streams, each with a new harness from `make`.
+///
+/// # Panics
+///
+/// Panics if the network fails a check.
 pub fn bulk_suite<H: NetworkHarness>(mut make: impl FnMut() -> H) {
     streams_arrive_whole_and_are_acknowledged(&mut make());
     words_of_a_refusal_reach_the_sender(&mut make());
@@ -206,7 +220,7 @@ impl<'a, H: NetworkHarness> Pair<'a, H> {
     fn saw(&self) -> BulkSeen {
         self.seen
             .recv_timeout(PATIENCE)
-            .expect("the receiver met something")
+            .expect("the receiver must report an event")
     }
 
     fn began(&self, header: &'static str) {
@@ -226,7 +240,7 @@ impl<'a, H: NetworkHarness> Pair<'a, H> {
     }
 }
 
-/// Bytes of which no two places look alike.
+/// Returns `bytes` bytes of a varying pattern, so that misplaced data is detected.
 fn pattern(bytes: usize) -> Bytes {
     (0..bytes).map(|at| (at ^ at >> 8 ^ at >> 16) as u8).collect()
 }
@@ -299,7 +313,7 @@ fn a_stream_without_an_end_leaves_nothing<H: NetworkHarness>(harness: &mut H) {
     pair.recorder.hold(false);
     assert!(matches!(watch.outcome(), BulkOutcome::Cancelled(_)));
     pair.dropped();
-    handle.cancel(); // once more, and late
+    handle.cancel(); // cancelling a stream that has ended must be harmless
 }
 
 fn a_slow_receiver_holds_the_sender_and_no_frame<H: NetworkHarness>(harness: &mut H) {
@@ -359,7 +373,7 @@ fn what_cannot_be_sent_ends_at_once<H: NetworkHarness>(harness: &mut H) {
     }
 }
 
-/// Gives empty pieces.
+/// A faulty bulk source that yields only empty pieces.
 struct Empty(Box<BulkRun>);
 
 impl BulkSource for Empty {

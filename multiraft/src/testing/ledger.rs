@@ -1,12 +1,16 @@
-//! A sound [`Machine`] that uses all that a machine may: `self`, rows, scans, the clock, and a saved state of one to three pieces.
+//! A correct [`Machine`] for tests that uses every feature available to a machine.
+//!
+//! It uses state in `self`, rows, scans and the clock. Its saved state takes one to three chunks.
 
 use crate::node::{Cause, Context, Machine, decode};
 use serde::{Deserialize, Serialize};
 
-/// Bytes of padding, in turn: a saved state grows and shrinks across the size of a piece.
+/// The padding sizes through which the machine cycles, in bytes. They make its saved state grow and shrink
+/// across chunk boundaries.
 const PADDINGS: [usize; 4] = [0, 270_000, 100, 540_000];
 
-/// Every command leaves a mark on all that follow, so one that is lost or applied twice shows.
+/// A machine in which every command affects the answers to all later ones, so that a lost or duplicated
+/// command is detected.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Ledger {
     has_rows: bool,
@@ -28,7 +32,7 @@ impl Machine for Ledger {
     type Command = u64;
     type Answer = u64;
     type Query = ();
-    /// The digest, a checksum of the padding, the clock, and the rows.
+    /// The digest, a checksum of the padding, the group clock, and all rows as text.
     type Found = (u64, u32, u64, String);
 
     fn apply(&mut self, number: u64, context: &mut Context<'_>) -> u64 {
@@ -68,7 +72,8 @@ impl Machine for Ledger {
         (self.digest, padding, context.clock(), rows)
     }
 
-    /// The default would overlook a piece that is left of a larger state.
+    /// Loads the state and checks that it has no trailing bytes. The default `load` would not notice a
+    /// leftover chunk of an earlier, larger state.
     fn load(&mut self, saved: &[u8]) -> Result<(), Cause> {
         *self = decode(saved)?;
         match self.save()? == saved {

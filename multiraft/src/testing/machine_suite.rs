@@ -1,5 +1,7 @@
-//! What every `StateMachine` must do, as one suite: the tally and the key-value machine over the real store run the
-//! same checks. Every check compares with one group's undisturbed run, entry by entry.
+//! A conformance suite for `StateMachine` implementations.
+//!
+//! Both `Tally` and the key-value machine on the real store run it. Every check compares the machine, entry
+//! by entry, with a reference run of one group without checkpoints or crashes.
 
 use crate::machine::{Queried, StateMachine};
 use crate::storage::{BatchId, Birth, CutId, GroupRow, GroupWrite, LogBatch, RestoredGroup};
@@ -9,38 +11,51 @@ use crate::types::{
 use bytes::Bytes;
 use raft_core::WriteId;
 
-/// One worker's state machine and the storage that keeps its state. A harness begins with nothing.
+/// A test harness that gives [`machine_suite`] access to one worker's state machine and its storage. A new
+/// harness must start with empty storage.
 pub trait MachineHarness {
-    /// The machine.
+    /// The state machine under test.
     type Machine: StateMachine;
 
-    /// A process starts: the machine over the state kept last, none of its groups open, and what was restored.
+    /// Simulates a process start. Returns a machine on the last durable state, with no groups open, and the
+    /// groups that the storage restored.
     fn start(&mut self) -> (Self::Machine, Vec<RestoredGroup>);
 
-    /// Makes births and logs durable. Called once, after the first start, before anything is applied.
+    /// Durably writes `batch`, which creates the groups and their logs. It is called once, after the first
+    /// start and before any entry is applied.
     fn submit(&mut self, batch: LogBatch);
 
-    /// What the node knows about the group.
+    /// Returns the descriptor with which `group` is created and opened.
     fn descriptor(&self, group: GroupId) -> Bytes;
 
-    /// A command. Different numbers should do different things, and answer by what was there before.
+    /// Returns the command for `number`. Different numbers should have different effects, and their answers
+    /// should depend on the previous state.
     fn command(&self, number: u64) -> Bytes;
 
-    /// Reads whose answers together show the state. At the end of the suite's log, and much later than its stamps,
-    /// at least one must depend on whether the clock has advanced.
+    /// Returns queries whose answers together reveal the state.
+    ///
+    /// At least one of them must need the group clock to advance when it is evaluated at the end of the
+    /// suite's log with a much later timestamp.
     fn queries(&self) -> Vec<Bytes>;
 
-    /// Makes the storage want a checkpoint; its cut. The machine's `freeze` follows.
+    /// Makes the storage start a checkpoint, and returns the ID of its cut. The suite then calls the
+    /// machine's `freeze`.
     fn cut(&mut self) -> CutId;
 
-    /// The storage's part of the cut. When this returns, the frozen state survives a crash.
+    /// Completes the checkpoint for `cut` in the storage. When this returns, the frozen state must survive a
+    /// crash.
     fn keep(&mut self, cut: CutId, rows: Vec<GroupRow>);
 
-    /// The process dies here.
+    /// Simulates a crash of the process that owns `machine`.
     fn crash(&mut self, machine: Self::Machine);
 }
 
-/// Runs every check that needs no snapshot, each with harnesses of its own. [`snapshot_suite`](super::snapshot_suite) has the rest.
+/// Runs all state machine checks that need no snapshot, each with a new harness from `make`.
+/// [`snapshot_suite`](super::snapshot_suite) adds the remaining checks.
+///
+/// # Panics
+///
+/// Panics if the state machine fails a check.
 pub fn machine_suite<H: MachineHarness>(mut make: impl FnMut() -> H) {
     let [first, second] = GROUPS.map(|group| Trace::record(&mut make(), group));
     the_suite_can_see_something(&first, &second);
@@ -60,13 +75,13 @@ pub(super) fn checkpoints_and_crashes<H: MachineHarness>(make: &mut impl FnMut()
 }
 
 pub(super) const GROUPS: [GroupId; 2] = [GroupId(7), GroupId(8)];
-/// A group to which nothing is applied.
+/// A group to which no entries are applied.
 const IDLE: GroupId = GroupId(9);
 pub(super) const ENTRIES: usize = 60;
-/// The stamp of the last entry: long after all others.
+/// The timestamp of the last entry, which is much later than all others.
 const LATE: Stamp = Stamp(1_000_000);
 
-/// What can be seen of a group: its clock, and what each query finds at this clock and at `LATE`.
+/// The observable state of a group: its clock, and the result of each query at that clock and at `LATE`.
 #[derive(Debug, PartialEq)]
 struct View {
     clock: Stamp,
@@ -74,17 +89,18 @@ struct View {
     late: Vec<Queried>,
 }
 
-/// One group's undisturbed run.
+/// The recorded reference run of one group, without checkpoints or crashes.
 pub(super) struct Trace {
     pub(super) group: GroupId,
     pub(super) log: Vec<Entry>,
     answers: Vec<Bytes>,
-    /// After so many entries; one more than there are entries.
+    /// The observable state after each prefix of the log. `views[n]` is the state after `n` entries.
     views: Vec<View>,
 }
 
 impl Trace {
-    /// Alone in a machine, entry by entry.
+    /// Records the reference run by applying the log of `group` one entry at a time, in a machine without
+    /// other groups.
     pub(super) fn record<H: MachineHarness>(harness: &mut H, group: GroupId) -> Trace {
         let log = log(harness, group);
         let mut run = Run::begin(harness, &[group]);
@@ -103,13 +119,13 @@ impl Trace {
         trace
     }
 
-    /// At some time the queries find something else than at first.
+    /// Returns `true` if the query results at some point differ from the initial ones.
     #[cfg(feature = "node")]
     pub(super) fn shows_changes(&self) -> bool {
         self.views.iter().any(|view| view.now != self.views[0].now)
     }
 
-    /// The id of the entry after which so many are applied.
+    /// Returns the ID of the last applied entry after `applied` entries have been applied.
     pub(super) fn id(&self, applied: usize) -> EntryId {
         applied.checked_sub(1).map_or(EntryId::ZERO, |at| self.log[at].id)
     }
@@ -144,7 +160,11 @@ fn a_stamp_answers_what_waited_for_it<H: MachineHarness>(harness: &mut H, trace:
     run.apply(trace.group, &trace.log);
     let after = run.view(trace.group);
     assert_eq!(after.clock, LATE);
-    assert_eq!(after.late.iter().find(waits), None, "the clock is there");
+    assert_eq!(
+        after.late.iter().find(waits),
+        None,
+        "the clock has already advanced"
+    );
 }
 
 fn batches_change_nothing<H: MachineHarness>(harness: &mut H, trace: &Trace, size: usize) {
@@ -171,14 +191,15 @@ fn a_freeze_is_not_seen<H: MachineHarness>(harness: &mut H, trace: &Trace) {
     let cut = run.freeze();
     run.check(trace, 20);
     for at in 20..40 {
-        run.follow(trace, at, at + 1); // over what is frozen
+        run.follow(trace, at, at + 1); // writes on top of the frozen state
     }
     run.keep(cut, &[(trace, 20)]);
     run.check(trace, 40);
-    run.follow(trace, 40, ENTRIES); // over what is kept
+    run.follow(trace, 40, ENTRIES); // writes on top of the checkpoint
 }
 
-/// Every process applies more than it keeps, before and after the cut is kept; the next one must find none of it.
+/// Checks that a restart resumes exactly at the last checkpoint. Each process applies further entries both
+/// before and after the checkpoint becomes durable, and the next process must not see them.
 fn a_restart_goes_on_after_what_it_kept<H: MachineHarness>(harness: &mut H, traces: [&Trace; 2]) {
     let mut run = Run::begin(harness, &GROUPS);
     let mut kept = [0, 0];
@@ -205,17 +226,17 @@ fn a_restart_goes_on_after_what_it_kept<H: MachineHarness>(harness: &mut H, trac
 fn what_was_never_kept_is_applied_again<H: MachineHarness>(harness: &mut H, trace: &Trace) {
     let mut run = Run::begin(harness, &[trace.group]);
     run.follow(trace, 0, 30);
-    run.freeze(); // and the process dies before the cut is kept
+    run.freeze(); // the process crashes before this checkpoint is durable
     run.follow(trace, 30, 35);
     run.restart(&[(trace, 0)]);
     run.follow(trace, 0, ENTRIES);
 }
 
-/// A machine at work. What it restores is checked, and every group is in one term.
+/// A running machine under test, whose state is checked after every restart. All groups stay in one term.
 pub(super) struct Run<'h, H: MachineHarness> {
     pub(super) harness: &'h mut H,
     machine: Option<H::Machine>,
-    /// The last thing that the state had to survive, for who reads a failure.
+    /// The last event that the state had to survive, which failure messages name.
     pub(super) survived: &'static str,
 }
 
@@ -224,7 +245,7 @@ impl<'h, H: MachineHarness> Run<'h, H> {
         Run::begin_with(harness, groups, ENTRIES)
     }
 
-    /// With logs of so many entries.
+    /// Starts a machine with `groups`, each of which has `entries` entries in its durable log.
     pub(super) fn begin_with(harness: &'h mut H, groups: &[GroupId], entries: usize) -> Run<'h, H> {
         let (machine, restored) = harness.start();
         assert_eq!(restored.len(), 0, "a harness begins with nothing");
@@ -250,7 +271,8 @@ impl<'h, H: MachineHarness> Run<'h, H> {
         assert_eq!(self.machine().descriptor(group), descriptor);
     }
 
-    /// The answers to one batch. Answers of other batches are there before.
+    /// Applies one batch and returns its answers. Also checks that the machine only appends to the answers of
+    /// earlier batches.
     fn apply(&mut self, group: GroupId, entries: &[Entry]) -> Vec<Bytes> {
         let before = Bytes::from_static(b"an earlier answer");
         let mut answers = vec![before.clone()];
@@ -279,24 +301,25 @@ impl<'h, H: MachineHarness> Run<'h, H> {
         }
     }
 
-    /// Looks like the undisturbed run after so many entries.
+    /// Asserts that the group's observable state equals that of the reference run after `applied` entries.
     pub(super) fn check(&mut self, trace: &Trace, applied: usize) {
         let view = self.view(trace.group);
         assert_eq!(
             view, trace.views[applied],
-            "after {}, {} is not what {applied} entries made of an undisturbed machine",
+            "after {}, {} differs from the reference run at {applied} applied entries",
             self.survived, trace.group
         );
     }
 
-    /// Applies one batch as the undisturbed run did: same answers, same view.
+    /// Applies the entries `from..to` as one batch, and asserts that the answers and the state match the
+    /// reference run.
     pub(super) fn follow(&mut self, trace: &Trace, from: usize, to: usize) {
         self.check(trace, from);
         let answers = self.apply(trace.group, &trace.log[from..to]);
         assert_eq!(
             answers,
             trace.answers[from..to],
-            "after {}, {} answers otherwise from entry {from} on",
+            "after {}, {} gives different answers from entry {from} on",
             self.survived,
             trace.group
         );
@@ -318,7 +341,8 @@ impl<'h, H: MachineHarness> Run<'h, H> {
         self.harness.keep(cut, rows);
     }
 
-    /// Dies and starts; must find each group as it was after so many entries.
+    /// Crashes and restarts the machine. Asserts that each group in `kept` is restored to its state after the
+    /// given number of entries.
     pub(super) fn restart(&mut self, kept: &[(&Trace, usize)]) {
         let found = self.start_after("a crash", H::crash);
         let expected: Vec<_> = kept
@@ -334,7 +358,8 @@ impl<'h, H: MachineHarness> Run<'h, H> {
         }
     }
 
-    /// Ends the process in this way, and starts another: its groups, and how many entries their states are said to reflect.
+    /// Terminates the process with `end` and starts a new one. Returns the restored groups with the applied
+    /// index that the storage reports for each.
     pub(super) fn start_after(
         &mut self,
         what: &'static str,
@@ -353,7 +378,7 @@ impl<'h, H: MachineHarness> Run<'h, H> {
     }
 }
 
-/// Births of these groups, and so many entries of their logs.
+/// Returns a batch that creates `groups` and writes the first `entries` entries of their logs.
 fn founding<H: MachineHarness>(harness: &H, groups: &[GroupId], entries: usize) -> LogBatch {
     let births = groups.iter().map(|group| Birth {
         group: *group,
@@ -402,7 +427,8 @@ pub(super) fn membership(group: GroupId) -> Membership {
     Membership::of_voters([(replica(group), NodeId(1))])
 }
 
-/// Commands between stamps and memberships; the stamps rise, but not always; the last one is `LATE`.
+/// Returns the test log for `group`, which mixes commands, no-ops and membership entries. Timestamps mostly
+/// rise but sometimes fall, and the last one is `LATE`.
 fn log<H: MachineHarness>(harness: &H, group: GroupId) -> Vec<Entry> {
     let entry = |index: u64| {
         let stamp = Stamp(1000 + 10 * index - 25 * (index % 3));

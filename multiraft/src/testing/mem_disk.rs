@@ -1,5 +1,7 @@
-//! One node's disk in memory: a log for all workers, made durable by explicit syncs, and checkpoints.
-//! It outlives the node's crashes; what was not synced does not.
+//! An in-memory storage for one node, with a log for all workers and checkpoints.
+//!
+//! Writes become durable only when the disk is synced. The disk survives simulated crashes of its node, but
+//! unsynced writes are lost.
 
 use super::mem_rows::Label;
 use crate::limits::PAYLOAD_BYTES_MAX;
@@ -16,22 +18,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// When queued batches become durable.
+/// Determines when a [`MemDisk`] makes queued batches durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncMode {
-    /// At [`MemDisk::sync`] and [`MemDisk::sync_one`].
+    /// Batches become durable only in [`MemDisk::sync`] and [`MemDisk::sync_one`].
     Explicit,
-    /// Within `submit`: a disk without latency.
+    /// Batches become durable before `submit` returns, as on a disk without latency.
     AtOnce,
 }
 
-/// The disk. Cheap to clone: all clones are the same disk.
+/// An in-memory disk for tests. It is cheap to clone, and all clones refer to the same disk.
 #[derive(Clone)]
 pub struct MemDisk {
     shared: Arc<Mutex<Disk>>,
 }
 
-/// One worker's handle.
+/// One worker's [`RaftStorage`] on a [`MemDisk`].
 #[derive(Debug)]
 pub struct MemStorage {
     disk: MemDisk,
@@ -39,7 +41,7 @@ pub struct MemStorage {
 }
 
 impl MemDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new(mode: SyncMode) -> MemDisk {
         let disk = Disk {
             mode,
@@ -63,7 +65,8 @@ impl MemDisk {
         }
     }
 
-    /// Another disk, with what is durable on this one now: for nodes that start from an older state.
+    /// Returns an independent copy of this disk's current durable state. Use it to restart a node from an
+    /// older state.
     pub fn copy(&self) -> MemDisk {
         let copy = MemDisk::new(self.lock().mode);
         {
@@ -78,12 +81,13 @@ impl MemDisk {
         copy
     }
 
-    /// Starts, after `restore` if anything is on the disk; `sinks[w]` hears worker w's completions.
+    /// Starts the disk, which reports the completions of worker `w` to `sinks[w]`. If the disk is not empty,
+    /// call [`restore`](Self::restore) first.
     pub fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
         self.lock().sinks = sinks;
     }
 
-    /// Worker w's log.
+    /// Returns the log storage for the worker with index `worker`.
     pub fn storage(&self, worker: usize) -> MemStorage {
         MemStorage {
             disk: self.clone(),
@@ -91,7 +95,7 @@ impl MemDisk {
         }
     }
 
-    /// Every group, as a restart finds it.
+    /// Returns the durable state of every group, as a restart would restore it.
     pub fn restore(&self) -> Vec<RestoredGroup> {
         let disk = self.lock();
         disk.logs
@@ -100,40 +104,43 @@ impl MemDisk {
             .collect()
     }
 
-    /// Makes everything queued durable, and answers fetches.
+    /// Makes all queued batches durable and completes the queued fetches.
     pub fn sync(&self) {
         while self.sync_one() {}
     }
 
-    /// Makes the oldest batch durable, or else answers the oldest fetch. False: there was nothing to do.
+    /// Makes the oldest queued batch durable or, if there is none, completes the oldest fetch. Returns
+    /// `false` if there was nothing to do.
     pub fn sync_one(&self) -> bool {
         let done = self.lock().sync_one();
         let found = done.is_some();
         if let Some((sink, completions)) = done {
             for completion in completions {
-                sink.complete(completion); // outside the lock: the sink may lead back here
+                sink.complete(completion); // unlocked, because the sink may call the disk
             }
         }
         found
     }
 
-    /// Whether fetches wait from now on, as behind a slow disk. What waits is answered by the next sync after that.
+    /// Pauses or resumes fetches, to simulate a slow disk. Paused fetches complete at the first sync after
+    /// they are resumed.
     pub fn hold_fetches(&self, is_held: bool) {
         self.lock().holds_fetches = is_held;
     }
 
-    /// Fetches that wait.
+    /// Returns the number of queued fetches.
     pub fn fetches(&self) -> usize {
         self.lock().fetches.len()
     }
 
-    /// Batches and fetches that wait.
+    /// Returns the total number of queued batches and fetches.
     pub fn queued(&self) -> usize {
         let disk = self.lock();
         disk.queue.len() + disk.fetches.len()
     }
 
-    /// Asks every worker to freeze for a checkpoint. False: one is under way.
+    /// Starts a checkpoint, for which every worker must freeze its state. Returns `false` if a checkpoint is
+    /// already in progress.
     pub fn want_checkpoint(&self) -> bool {
         let mut disk = self.lock();
         if disk.cut.is_some() {
@@ -144,8 +151,11 @@ impl MemDisk {
         true
     }
 
-    /// Commits the checkpoint that every worker has frozen for. False: there is none. Like a real store, it first
-    /// makes durable what was submitted before: a row never reflects entries that the log has lost.
+    /// Commits the current checkpoint. Returns `false` if there is none, or if some worker has not frozen its
+    /// state yet.
+    ///
+    /// Like a real store, it first makes all submitted batches durable, so that a checkpoint never includes
+    /// entries that the log could lose.
     pub fn commit_checkpoint(&self) -> bool {
         let workers = self.lock().sinks.len();
         if self
@@ -164,12 +174,13 @@ impl MemDisk {
         true
     }
 
-    /// What `room` says from now on.
+    /// Sets the free capacity that [`RaftStorage::room`] reports.
     pub fn set_room(&self, room: Room) {
         self.lock().room = room;
     }
 
-    /// The node crashes: everything queued and every unfinished checkpoint is gone, nobody hears about anything.
+    /// Simulates a crash of the node. All queued work and any unfinished checkpoint are discarded without
+    /// completions.
     pub fn crash(&self) {
         let mut disk = self.lock();
         disk.queue.clear();
@@ -180,7 +191,7 @@ impl MemDisk {
         disk.label.is_open = false;
     }
 
-    /// Takes a snapshot's state, durably, for an install to name.
+    /// Stages a snapshot's `state`, and returns the ID by which an [`Install`] refers to it.
     pub fn stage_snapshot(&self, state: Bytes) -> StagingId {
         let mut disk = self.lock();
         disk.stagings += 1;
@@ -189,7 +200,11 @@ impl MemDisk {
         staging
     }
 
-    /// The state machine's part of a checkpoint: the group's state as frozen for `cut`.
+    /// Adds the `state` of `group`, as the state machine froze it, to the checkpoint for `cut`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `cut` is not the checkpoint in progress.
     pub fn stage_state(&self, cut: CutId, group: GroupId, state: Bytes) {
         let mut disk = self.lock();
         let staged = disk.cut.as_mut().filter(|staged| staged.id == cut);
@@ -199,12 +214,12 @@ impl MemDisk {
             .insert(group, state);
     }
 
-    /// Snapshots that are staged and not installed.
+    /// Returns the number of snapshots that are staged but not installed.
     pub fn staged(&self) -> usize {
         self.lock().staged.len()
     }
 
-    /// The group's state in the last committed checkpoint.
+    /// Returns the state of `group` in the last committed checkpoint, if there is one.
     pub fn state(&self, group: GroupId) -> Option<Bytes> {
         self.lock().states.get(&group).cloned()
     }
@@ -220,7 +235,7 @@ impl MemDisk {
     }
 }
 
-/// An empty disk without latency.
+/// Creates an empty disk without latency.
 impl Default for MemDisk {
     fn default() -> MemDisk {
         MemDisk::new(SyncMode::AtOnce)
@@ -321,7 +336,7 @@ impl RaftStorage for MemStorage {
     }
 }
 
-/// Reads a group's state as of its row, in pieces of a few bytes.
+/// A snapshot reader that yields a group's checkpointed state in pieces of a few bytes.
 struct MemReader {
     disk: MemDisk,
     group: GroupId,
@@ -348,7 +363,7 @@ impl SnapshotReader for MemReader {
     }
 }
 
-/// Collects a snapshot's pieces.
+/// A snapshot writer that collects the pieces in memory.
 struct MemWriter {
     disk: MemDisk,
     state: Vec<u8>,
@@ -369,7 +384,7 @@ impl SnapshotWriter for MemWriter {
     }
 }
 
-/// What was staged, until somebody takes it over.
+/// A staged snapshot, which is discarded on drop unless it was handed over for installation.
 #[derive(Debug)]
 struct MemStaged {
     disk: MemDisk,
@@ -402,13 +417,14 @@ impl SnapshotStaging for MemDisk {
 struct Disk {
     mode: SyncMode,
     sinks: Vec<Arc<dyn CompletionSink>>,
-    /// What a crash leaves: logs, rows, states.
+    /// The log of each group. It survives a crash, as do `rows`, `states` and `tombstones`.
     logs: BTreeMap<GroupId, Log>,
     rows: BTreeMap<GroupId, GroupRow>,
     states: BTreeMap<GroupId, Bytes>,
-    /// The lowest replica ids that may still be born.
+    /// For each group with a tombstone, the lowest replica ID that may still be created.
     tombstones: BTreeMap<GroupId, ReplicaId>,
-    /// What it takes: the rest.
+    /// Snapshots that are staged but not installed. A crash discards them, along with `queue`, `fetches` and
+    /// `cut`.
     staged: BTreeMap<StagingId, Bytes>,
     stagings: u64,
     queue: VecDeque<(usize, LogBatch)>,
@@ -420,7 +436,7 @@ struct Disk {
     label: Label,
 }
 
-/// A checkpoint in the making.
+/// A checkpoint in progress.
 struct Cut {
     id: CutId,
     frozen: BTreeSet<usize>,
@@ -454,7 +470,8 @@ impl Disk {
         Some((Arc::clone(&self.sinks[worker]), vec![self.read(request)]))
     }
 
-    /// A group whose child's state is made by its replay is neither replaced nor removed.
+    /// Asserts that `batch` neither replaces nor removes a group whose log must still be replayed to recreate
+    /// the state of a split child.
     fn check_settled(&self, batch: &LogBatch) {
         let installed = batch.installs.iter().map(|install| install.group);
         let removed = batch.tombstones.iter().map(|tombstone| tombstone.group);
@@ -574,7 +591,8 @@ impl Disk {
         }
     }
 
-    /// Per worker, what its replicas must hear.
+    /// Applies the current checkpoint. Returns each worker's sink with the checkpointed positions of its
+    /// replicas.
     fn commit_checkpoint(&mut self) -> Vec<Told> {
         let cut = self.cut.take().expect("the caller checked");
         let mut told: Vec<_> = self
@@ -582,7 +600,7 @@ impl Disk {
             .iter()
             .map(|sink| (Arc::clone(sink), Vec::new()))
             .collect();
-        // What was replaced or removed since it was frozen stays so.
+        // Skip groups that were replaced or removed after they were frozen.
         let is_current = |log: &&Log, row: &GroupRow| {
             log.replica == row.replica && row.applied.index >= log.truncated.index
         };
@@ -610,16 +628,16 @@ fn is_child(birth: &Birth, group: GroupId) -> bool {
     birth.split.is_some_and(|split| split.parent == group)
 }
 
-/// One group's durable log.
+/// The durable log of one group.
 #[derive(Clone)]
 struct Log {
     replica: ReplicaId,
-    /// The group it was split off.
+    /// The parent of this group, if a split created it.
     parent: Option<GroupId>,
     descriptor: Bytes,
     hard_state: HardState,
     truncated: EntryId,
-    /// As of `truncated`.
+    /// The membership as of the entry `truncated`.
     membership: Membership,
     entries: VecDeque<Entry>,
     commit: Index,
@@ -643,7 +661,7 @@ impl Log {
         }
     }
 
-    /// Becomes what the snapshot says; the row that goes with it.
+    /// Replaces the log with the snapshot's position and metadata, and returns the matching checkpoint row.
     fn install(&mut self, install: Install) -> GroupRow {
         self.hard_state = install.hard_state;
         self.truncated = install.snapshot;

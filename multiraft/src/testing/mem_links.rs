@@ -1,5 +1,8 @@
-//! [`MemNetwork`] as a [`Network`] for `node::Builder`. A node is told of all that were ever started on it, and is linked at its start to
-//! those that run, if both sides admit each other. A cut drops frames and calls, and ends no link.
+//! Implements [`Network`] for [`MemNetwork`], so that `node::Builder` can use it.
+//!
+//! A node's peers are all nodes that were ever started on the network. When it starts, it is linked to each
+//! running node if both sides admit each other. Cutting a path drops frames and calls, but does not close the
+//! link.
 
 use super::mem_network::{MemLink, MemNetwork};
 use crate::bulk::{Bulk, BulkHandle, refuse_bulk};
@@ -11,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The nodes that were started on a network.
+/// The nodes that were started on a `MemNetwork`, and the links between them.
 #[derive(Default)]
 pub(super) struct Links {
-    /// None: it has stopped.
+    /// All nodes that were ever started. The value is `None` for a node that has stopped.
     nodes: BTreeMap<NodeId, Option<Running>>,
-    /// Both ways.
+    /// The links that are up. Each link is stored once per direction.
     up: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -63,7 +66,7 @@ impl Network for MemNetwork {
         let (node, new) = (caller.node, Running { caller, arrivals });
         let mut links = self.links();
         if links.nodes.get(&node).is_some_and(Option::is_some) {
-            return Err(format!("{node} runs already").into());
+            return Err(format!("{node} is already running").into());
         }
         let receiver = Arc::clone(&new.arrivals);
         self.listen(node, Arc::new(move |from, frame| receiver.frame(from, frame)));
@@ -120,7 +123,7 @@ impl OpenNetwork for Open {
             .up
             .retain(|way| ![(self.0, node), (node, self.0)].contains(way));
         if let (Some(Some(we)), Some(Some(they))) = (links.nodes.get(&self.0), links.nodes.get(&node)) {
-            we.admits(they); // as it would call again, and hear why not
+            we.admits(they); // simulates the reconnect at which the node is rejected
         }
     }
 
@@ -147,7 +150,7 @@ impl OpenNetwork for Open {
     }
 }
 
-/// A call that is not answered yet.
+/// The callback of an unanswered call. Dropping it reports the call as lost.
 struct Waiting(Option<Answer>);
 
 impl Waiting {

@@ -1,5 +1,7 @@
-//! A network in memory: frames go straight to whoever listens on the receiving node, bulk streams through a thread each.
-//! Links can be cut, bulk streams broken in the middle.
+//! An in-memory network for tests.
+//!
+//! Frames are passed directly to the callback of the receiving node, and each bulk stream runs on its own
+//! thread. Tests can cut links and interrupt bulk streams.
 
 use super::mem_links::Links;
 use crate::bulk::{
@@ -14,10 +16,11 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
-/// Takes frames that arrive at a node. Must not block.
+/// A callback that receives a node's incoming frames with their senders. It must not block.
 pub type Receive = Arc<dyn Fn(NodeId, Bytes) + Send + Sync>;
 
-/// All nodes of a process. Cheap to clone.
+/// An in-memory network that connects nodes within one process. It is cheap to clone, and all clones refer to
+/// the same network.
 #[derive(Clone, Default)]
 pub struct MemNetwork {
     receivers: Arc<RwLock<BTreeMap<NodeId, Receive>>>,
@@ -27,16 +30,16 @@ pub struct MemNetwork {
     links: Arc<Mutex<Links>>,
 }
 
-/// What befalls the next bulk stream.
+/// A failure to inject into the next bulk stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BulkFault {
-    /// The way is lost after so many bytes.
+    /// The connection is lost after the given number of bytes.
     LostAfter(usize),
-    /// The way is lost after the last byte, before the answer.
+    /// The connection is lost after the last byte, before the response reaches the sender.
     AnswerLost,
 }
 
-/// One node's end.
+/// One node's endpoint on a [`MemNetwork`], through which it sends frames and bulk streams.
 #[derive(Clone, Debug)]
 pub struct MemLink {
     node: NodeId,
@@ -44,12 +47,12 @@ pub struct MemLink {
 }
 
 impl MemNetwork {
-    /// No nodes yet.
+    /// Creates a network without nodes.
     pub fn new() -> MemNetwork {
         MemNetwork::default()
     }
 
-    /// Frames for `node` go to `receive` from now on.
+    /// Registers `receive` as the callback for frames sent to `node`.
     pub fn listen(&self, node: NodeId, receive: Receive) {
         let mut receivers = self
             .receivers
@@ -58,7 +61,7 @@ impl MemNetwork {
         receivers.insert(node, receive);
     }
 
-    /// Bulk streams to `node` go to `sink` from now on.
+    /// Registers `sink` as the receiver of bulk streams sent to `node`.
     pub fn take_bulk(&self, node: NodeId, sink: Arc<dyn BulkSink>) {
         let mut sinks = self
             .bulk
@@ -67,7 +70,7 @@ impl MemNetwork {
         sinks.insert(node, sink);
     }
 
-    /// The next bulk stream breaks in this way.
+    /// Makes the next bulk stream fail with `fault`.
     pub fn break_bulk(&self, fault: BulkFault) {
         *self
             .fault
@@ -86,7 +89,7 @@ impl MemNetwork {
         cut.contains(&way)
     }
 
-    /// Nobody listens on `node` any more.
+    /// Removes the frame callback of `node`, so that frames sent to it are dropped.
     pub fn leave(&self, node: NodeId) {
         let mut receivers = self
             .receivers
@@ -95,7 +98,7 @@ impl MemNetwork {
         receivers.remove(&node);
     }
 
-    /// The end that `node` sends with.
+    /// Returns the endpoint through which `node` sends.
     pub fn link(&self, node: NodeId) -> MemLink {
         MemLink {
             node,
@@ -103,7 +106,7 @@ impl MemNetwork {
         }
     }
 
-    /// Cuts, or mends, the way from one node to another.
+    /// Cuts or restores the path from node `from` to node `to`. The opposite direction is not affected.
     pub fn set_cut(&self, from: NodeId, to: NodeId, is_cut: bool) {
         let mut cut = self.cut.lock().expect("nothing panics while it holds the cuts");
         match is_cut {
@@ -114,7 +117,7 @@ impl MemNetwork {
 }
 
 impl MemLink {
-    /// The network it belongs to.
+    /// Returns the network to which this endpoint belongs.
     pub fn network(&self) -> &MemNetwork {
         &self.network
     }
@@ -144,7 +147,7 @@ impl RaftNetwork for MemLink {
             .get(&bulk.to)
             .cloned();
         let Some(sink) = sink.filter(|_| !self.network.is_cut((self.node, bulk.to))) else {
-            return refuse_bulk(bulk, "nobody is there");
+            return refuse_bulk(bulk, "the node is unreachable");
         };
         if bulk.header.len() > BULK_HEADER_BYTES_MAX {
             return refuse_bulk(bulk, "the header is too long");
@@ -166,7 +169,7 @@ impl RaftNetwork for MemLink {
     }
 }
 
-/// One bulk stream on its way.
+/// A bulk stream in progress.
 struct Carrying {
     way: (NodeId, NodeId),
     network: MemNetwork,
@@ -185,7 +188,8 @@ impl Carrying {
         source.ended(outcome);
     }
 
-    /// The receiver is dropped by the first error.
+    /// Passes all pieces from `source` to `receiver` and returns the outcome. The first error drops the
+    /// receiver.
     fn carry(
         &self,
         source: &mut dyn BulkSource,
@@ -194,7 +198,7 @@ impl Carrying {
         let mut carried = 0;
         while let Some(piece) = source.next().map_err(BulkOutcome::Cancelled)? {
             if piece.is_empty() || piece.len() > BULK_PIECE_BYTES_MAX {
-                return Err(BulkOutcome::Cancelled("a piece out of bounds".to_owned()));
+                return Err(BulkOutcome::Cancelled("invalid piece size".to_owned()));
             }
             carried += piece.len();
             self.check(carried)?;
@@ -213,7 +217,7 @@ impl Carrying {
         if self.cancelled.load(Ordering::SeqCst) {
             Err(BulkOutcome::Cancelled("cancelled by the sender".to_owned()))
         } else if lost || self.network.is_cut(self.way) {
-            Err(BulkOutcome::Lost("the way was lost".to_owned()))
+            Err(BulkOutcome::Lost("the connection was lost".to_owned()))
         } else {
             Ok(())
         }

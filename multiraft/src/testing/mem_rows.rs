@@ -1,4 +1,6 @@
-//! [`MemDisk`] as a [`Storage`] for `node::Builder`: rows in memory, which a checkpoint copies whole.
+//! Implements [`Storage`] for [`MemDisk`], so that `node::Builder` can use it.
+//!
+//! Rows are kept in memory, and a checkpoint copies all rows of each changed group.
 
 use super::mem_disk::{MemDisk, MemStorage};
 use crate::parts::{Cause, OpenStorage, Opened, Owner, Rows, Storage, Visit};
@@ -11,10 +13,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// What a disk keeps for the node that owns it.
+/// The metadata that a `MemDisk` stores for the node that owns it.
 #[derive(Clone, Default)]
 pub(super) struct Label {
-    /// Whose it is, and its id.
+    /// The disk's owner and its random ID, which are set when it is first opened.
     made: Option<(Owner, [u8; 16])>,
     incarnation: u64,
     roster: Vec<u8>,
@@ -29,7 +31,7 @@ impl Storage for MemDisk {
         let (disk, label) = self.label(|label| {
             let (first, disk) = *label.made.get_or_insert_with(|| (owner, random()));
             if first.node != owner.node || label.is_open {
-                return Err(format!("the disk is in use, or not that of {}", owner.node));
+                return Err(format!("the disk is in use or does not belong to {}", owner.node));
             }
             label.is_open = true;
             label.incarnation += 1;
@@ -76,7 +78,7 @@ impl OpenStorage for Open {
 }
 
 impl Drop for Open {
-    /// Every stop is a crash: what a test finds afterwards does not depend on a clean one.
+    /// Treats every stop as a crash, so that tests never depend on a clean shutdown.
     fn drop(&mut self) {
         self.0.crash();
     }
@@ -84,7 +86,7 @@ impl Drop for Open {
 
 type Pairs = BTreeMap<Bytes, Bytes>;
 
-/// One worker's rows on a [`MemDisk`].
+/// The in-memory rows of one worker's groups, which are checkpointed to a [`MemDisk`].
 #[derive(Debug)]
 pub struct MemRows {
     disk: MemDisk,
@@ -92,7 +94,7 @@ pub struct MemRows {
 }
 
 impl MemRows {
-    /// As the disk's last checkpoint has them.
+    /// Loads the rows from the last checkpoint of `disk`.
     pub fn new(disk: MemDisk) -> MemRows {
         let groups = disk
             .restore()

@@ -1,5 +1,8 @@
-//! In-memory parts for tests, simulators and examples, and the suites that every implementation of a contract passes.
-//! Nothing here is made for production: the disk forgets what was not synced, the network drops what it is told to.
+//! In-memory storage and network for tests, simulators and examples, and conformance suites for your own
+//! implementations.
+//!
+//! Do not use these parts in production. The disk exists only in memory and loses unsynced writes in a
+//! simulated crash, and the network drops messages on request.
 
 mod bulk_suite;
 #[cfg(feature = "node")]

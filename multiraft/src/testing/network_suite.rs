@@ -1,6 +1,8 @@
-//! What every `RaftNetwork` must do between two connected nodes: whole frames, unchanged, in order within a lane,
-//! from the node that sent them; and `send` returns at once whatever the other side does. That frames may be lost is
-//! part of the contract, so the suite counts on gaps but not on silence.
+//! A conformance suite for `RaftNetwork` implementations.
+//!
+//! Between two connected nodes, frames must arrive whole, unchanged, in order within a lane, and with the
+//! correct sender. `send` must return immediately, regardless of what the receiver does. The contract allows
+//! frames to be lost, so the suite tolerates gaps under load, but some frames must arrive.
 
 use crate::bulk::BulkSink;
 use crate::network::{Frame, Lane, Outgoing, RaftNetwork};
@@ -8,22 +10,27 @@ use crate::types::NodeId;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Two nodes with links up in both directions.
+/// A test harness that provides two nodes with links up in both directions.
 pub trait NetworkHarness {
-    /// A node's end.
+    /// The network under test, as one node uses it.
     type Network: RaftNetwork;
 
-    /// The two ends.
+    /// Returns the ID and the network endpoint of each of the two nodes.
     fn ends(&self) -> [(NodeId, &Self::Network); 2];
 
-    /// The next frame that arrived at `node`, and who sent it. Waits a while; None: nothing comes any more.
+    /// Waits for the next frame at `node` and returns it with its sender. Returns `None` if no more frames
+    /// arrive.
     fn receive(&mut self, node: NodeId) -> Option<(NodeId, Bytes)>;
 
-    /// Bulk streams to `node` go to `sink` from now on.
+    /// Registers `sink` as the receiver of bulk streams sent to `node`.
     fn take_bulk(&mut self, node: NodeId, sink: Arc<dyn BulkSink>);
 }
 
-/// Runs every check, each with a harness of its own.
+/// Runs all conformance checks for frames, each with a new harness from `make`.
+///
+/// # Panics
+///
+/// Panics if the network fails a check.
 pub fn network_suite<H: NetworkHarness>(mut make: impl FnMut() -> H) {
     frames_arrive_whole_in_order_and_say_who_sent_them(&mut make());
     chunks_arrive_as_one_frame(&mut make());
@@ -74,7 +81,7 @@ fn sending_never_blocks_and_order_survives_drops<H: NetworkHarness>(harness: &mu
     for number in 0..20_000 {
         harness.ends()[0]
             .1
-            .send(numbered(two, Lane::Entries, number, 4096)); // nobody receives meanwhile
+            .send(numbered(two, Lane::Entries, number, 4096)); // the test does not receive in the meantime
     }
     let numbers = receive_all(harness, two, one);
     assert!(!numbers.is_empty(), "something arrives");
@@ -101,7 +108,7 @@ fn numbered(to: NodeId, lane: Lane, number: u32, padding: usize) -> Outgoing {
     }
 }
 
-/// The numbers of the frames that arrive until none comes any more.
+/// Receives frames at `node` until none is left, checks their sender and content, and returns their numbers.
 fn receive_all<H: NetworkHarness>(harness: &mut H, node: NodeId, sender: NodeId) -> Vec<u32> {
     let mut numbers = Vec::new();
     while let Some((from, bytes)) = harness.receive(node) {

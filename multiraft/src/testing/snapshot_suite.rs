@@ -1,4 +1,6 @@
-//! That a `StateMachine`'s state survives a snapshot and a clean stop: the checks for which a [`MachineHarness`] is not enough.
+//! Checks that the state of a `StateMachine` survives snapshots and clean stops.
+//!
+//! These checks need more operations than a [`MachineHarness`] provides.
 
 use super::machine_suite::{ENTRIES, GROUPS, MachineHarness, Run, Trace, machine_suite, membership, replica};
 use crate::machine::StateMachine;
@@ -9,24 +11,31 @@ use bytes::Bytes;
 use raft_core::WriteId;
 use std::sync::Arc;
 
-/// A [`MachineHarness`] whose storage sends and takes snapshots.
+/// A [`MachineHarness`] whose storage can send and receive snapshots.
 pub trait SnapshotHarness: MachineHarness {
+    /// Returns a reader for a snapshot of `group`, like
     /// [`RaftStorage::snapshot`](crate::RaftStorage::snapshot).
     fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader>;
 
-    /// The storage's way in for snapshots.
+    /// Returns the storage's staging area for incoming snapshots.
     fn staging(&mut self) -> Arc<dyn SnapshotStaging>;
 
-    /// Makes a batch durable that has an install and the entries after it. The machine's `install` follows.
+    /// Durably writes `batch`, which contains a snapshot install and the entries that follow it. The suite
+    /// then calls the machine's `install`.
     fn install(&mut self, batch: LogBatch);
 
-    /// The process stops cleanly. By default it has no way to.
+    /// Stops the process cleanly. The default implementation simulates a crash instead.
     fn stop(&mut self, machine: Self::Machine) {
         self.crash(machine);
     }
 }
 
-/// Runs [`machine_suite`], then the checks of snapshots and clean stops. Two harnesses live at a time.
+/// Runs [`machine_suite`], followed by the checks for snapshots and clean stops. Two harnesses from `make`
+/// can exist at the same time.
+///
+/// # Panics
+///
+/// Panics if the state machine fails a check.
 pub fn snapshot_suite<H: SnapshotHarness>(mut make: impl FnMut() -> H) {
     machine_suite(&mut make);
     let [first, second] = GROUPS.map(|group| Trace::record(&mut make(), group));
@@ -40,13 +49,14 @@ pub(super) fn snapshots_and_stops<H: SnapshotHarness>(make: &mut impl FnMut() ->
     a_clean_stop_keeps_state_and_position_together(&mut make(), traces[0]);
 }
 
-/// So many entries a snapshot reflects.
+/// The number of entries that the transferred snapshot covers.
 const SENT: usize = 40;
-/// So many its receiver has applied, and so many of them a checkpoint holds: both must give way.
+/// The number of entries that the snapshot's receiver has applied. Its checkpoint covers `BEHIND_KEPT` of
+/// them. The snapshot must replace both states.
 const BEHIND: usize = 15;
 const BEHIND_KEPT: usize = 9;
 
-/// The pieces of each group's.
+/// Checks that a snapshot reflects the last checkpoint, and returns the pieces of each group's snapshot.
 fn a_snapshot_is_of_the_checkpoint<H: SnapshotHarness>(
     harness: &mut H,
     traces: [&Trace; 2],
@@ -63,7 +73,7 @@ fn a_snapshot_is_of_the_checkpoint<H: SnapshotHarness>(
         );
         assert_eq!(head.membership, membership(trace.group));
         assert_eq!(head.descriptor, run.harness.descriptor(trace.group));
-        run.follow(trace, SENT + 7, SENT + 12); // while it is read
+        run.follow(trace, SENT + 7, SENT + 12); // applies more while the snapshot is open
         std::iter::from_fn(|| reader.next().expect("a snapshot can be read")).collect()
     })
 }
@@ -95,11 +105,13 @@ fn a_checkpoint_goes_on_from_what_was_installed<H: SnapshotHarness>(
     run.follow(trace, SENT + 9, ENTRIES);
 }
 
-/// A stop may keep more than the last checkpoint, but then all of the state, and the position that goes with it.
+/// Checks that the state and the applied index still match after a clean stop. A stop may persist more than
+/// the last checkpoint, but then it must persist both.
 fn a_clean_stop_keeps_state_and_position_together<H: SnapshotHarness>(harness: &mut H, trace: &Trace) {
     let mut run = Run::begin(harness, &[trace.group]);
     let mut at = 0;
-    // Before any checkpoint; right after one; after one and commands; after one and an entry that is only a stamp.
+    // Stop before any checkpoint, right after one, after a checkpoint followed by commands, and after one
+    // followed only by a no-op.
     for (kept, applied) in [(0, 4), (8, 8), (11, 19), (29, 30), (31, 39)] {
         if kept > 0 {
             run.follow(trace, at, kept);
@@ -120,7 +132,7 @@ fn a_clean_stop_keeps_state_and_position_together<H: SnapshotHarness>(harness: &
     run.follow(trace, at, ENTRIES);
 }
 
-/// Both groups apply so many entries from the beginning, and a checkpoint holds the first of them.
+/// Applies the first `applied` entries to both groups, and takes a checkpoint after the first `kept` of them.
 fn advance<H: MachineHarness>(run: &mut Run<'_, H>, traces: [&Trace; 2], kept: usize, applied: usize) {
     traces.iter().for_each(|trace| run.follow(trace, 0, kept));
     let cut = run.freeze();
@@ -128,7 +140,7 @@ fn advance<H: MachineHarness>(run: &mut Run<'_, H>, traces: [&Trace; 2], kept: u
     traces.iter().for_each(|trace| run.follow(trace, kept, applied));
 }
 
-/// A process in which both groups are behind, and the first one takes the snapshot.
+/// Starts a machine in which both groups lag behind, and installs the snapshot `pieces` in the first group.
 fn receive<'h, H: SnapshotHarness>(harness: &'h mut H, traces: [&Trace; 2], pieces: &[Bytes]) -> Run<'h, H> {
     let ([trace, other], group) = (traces, traces[0].group);
     let mut run = Run::begin_with(harness, &GROUPS, BEHIND);

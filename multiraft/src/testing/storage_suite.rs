@@ -1,4 +1,4 @@
-//! What every `RaftStorage` must do, as one suite: the in-memory disk and the real store run the same checks.
+//! A conformance suite for `RaftStorage` implementations. Both the in-memory disk and the real store run it.
 
 use crate::network::{Frame, Lane, Outgoing};
 use crate::storage::{
@@ -11,34 +11,42 @@ use crate::types::{
 use bytes::Bytes;
 use raft_core::WriteId;
 
-/// One node's store with one worker, which the suite opens, crashes and opens again. A harness begins with nothing.
+/// A test harness that gives [`storage_suite`] access to a store with one worker. The suite opens, crashes
+/// and reopens the store. A new harness must start with an empty store.
 pub trait StorageHarness {
-    /// The worker's handle.
+    /// The worker's log storage, which is under test.
     type Storage: RaftStorage;
 
-    /// Opens the store, first or again; what it finds.
+    /// Opens or reopens the store, and returns it with the groups that it restored.
     fn open(&mut self) -> (Self::Storage, Vec<RestoredGroup>);
 
-    /// The next completion. Waits for it; fails the test when none comes.
+    /// Waits for the store's next completion and returns it. It should panic if none arrives.
     fn completion(&mut self) -> Completion;
 
-    /// The process dies here. What was not acknowledged may be lost; what was must not be.
+    /// Simulates a crash of the process. Acknowledged writes must survive, and unacknowledged ones may be
+    /// lost.
     fn crash(&mut self, storage: Self::Storage);
 
-    /// Makes the store want a checkpoint: `cut_wanted` says so at the latest when this returns.
+    /// Makes the store start a checkpoint. When this returns, `cut_wanted` must report it.
     fn want_checkpoint(&mut self);
 
-    /// Stages a snapshot without rows, durably.
+    /// Durably stages an empty snapshot and returns its ID.
     fn stage(&mut self) -> StagingId;
 
-    /// The group was split in the state machine: the child's state is what the parent's was from `start` on.
+    /// Performs the state machine's part of a split, which gives `child` the rows of `parent` from the key
+    /// `start` onwards.
     fn split_state(&mut self, parent: GroupId, child: GroupId, start: &[u8]);
 
-    /// The state machine's part of the cut, before `RaftStorage::freeze`. The suite's groups hold no state.
+    /// Performs the state machine's part of the checkpoint for `cut`. It is called before
+    /// `RaftStorage::freeze`. The suite's groups have no rows.
     fn freeze_state(&mut self, cut: CutId);
 }
 
-/// Runs every check, each with a harness of its own.
+/// Runs all storage conformance checks, each with a new harness from `make`.
+///
+/// # Panics
+///
+/// Panics if the storage fails a check.
 pub fn storage_suite<H: StorageHarness>(mut make: impl FnMut() -> H) {
     an_empty_store_restores_nothing(&mut make());
     what_is_acknowledged_survives(&mut make());
@@ -247,7 +255,7 @@ fn groups_do_not_mix<H: StorageHarness>(harness: &mut H) {
     for round in 1..=4 {
         let taking = groups.iter().filter(|group| group.0.is_multiple_of(round));
         let writes = taking.map(|group| write(*group, round, commands(group.0, round..=round)));
-        // A group that sat a round out starts its next entry where its log ends: see `commands_of`.
+        // A group that skipped a round must continue where its log ends, which `commands_of` computes.
         let writes = writes.map(|mut write| {
             write.entries = commands_of(write.group, round).into();
             write
@@ -390,7 +398,7 @@ fn a_child_needs_its_parent_until_a_checkpoint_holds_it<H: StorageHarness>(harne
     assert_eq!(found.after, Some(GROUP));
     assert_eq!(found.restored.hard_state, hard_state(8), "a vote is kept");
     assert_eq!(found.restored.truncated, EntryId::new(5, 5));
-    run.harness.split_state(GROUP, CHILD, b"k"); // the replay
+    run.harness.split_state(GROUP, CHILD, b"k"); // replays the split after the restart
     run.checkpoint_all(&[(GROUP, EntryId::new(1, 3)), (CHILD, EntryId::new(5, 5))]);
     assert!(run.storage().is_settled(GROUP));
     run.bury(71);
@@ -399,19 +407,20 @@ fn a_child_needs_its_parent_until_a_checkpoint_holds_it<H: StorageHarness>(harne
     assert_eq!(run.group(CHILD).after, None);
 }
 
-/// The entry that a group writes in a round, if it takes part in rounds that divide its id.
+/// Returns the entry that `group` writes in `round`. A group writes only in rounds whose number divides its
+/// ID.
 fn commands_of(group: GroupId, round: u64) -> Vec<Entry> {
     let index = (1..=round).filter(|round| group.0.is_multiple_of(*round)).count() as u64;
     commands(group.0, index..=index)
 }
 
-/// One opened store at a time.
+/// The store under test, with the groups that it restored when it was last opened.
 struct Run<'a, H: StorageHarness> {
     harness: &'a mut H,
     storage: Option<H::Storage>,
     restored: Vec<RestoredGroup>,
     batches: u64,
-    /// Frames that came with the batches, to be compared with what was submitted.
+    /// The number of durable completions received, which identifies the batch and frame expected next.
     frames: u64,
 }
 
@@ -466,7 +475,7 @@ impl<'a, H: StorageHarness> Run<'a, H> {
         });
     }
 
-    /// A staged snapshot, ready for a batch.
+    /// Stages a snapshot at the entry `snapshot`, and returns the `Install` for it.
     fn install(&mut self, snapshot: EntryId) -> Install {
         Install {
             group: GROUP,
@@ -499,7 +508,7 @@ impl<'a, H: StorageHarness> Run<'a, H> {
         }
     }
 
-    /// Removes the group's replicas below `lowest`.
+    /// Writes a tombstone that removes the test group's replicas with IDs below `lowest`.
     fn bury(&mut self, lowest: u64) {
         self.submit_batch(LogBatch {
             tombstones: vec![Tombstone {
@@ -605,7 +614,7 @@ fn hard_state(term: u64) -> HardState {
     }
 }
 
-/// A write of entries, with the hard state of their term.
+/// Returns a write of `entries`, with a hard state for the term of the last entry.
 fn write(group: GroupId, number: u64, entries: Vec<Entry>) -> GroupWrite {
     GroupWrite {
         group,

@@ -1,4 +1,5 @@
-//! The suites' checks that state survives, for a [`Storage`] and a [`Machine`]: nobody has to write a harness for those.
+//! Runs the durability checks of the conformance suites on any [`Storage`] and [`Machine`], without a custom
+//! harness.
 
 use super::ledger::Ledger;
 use super::machine_suite::{GROUPS, MachineHarness, Trace, checkpoints_and_crashes};
@@ -14,10 +15,16 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// Panics unless the machine's state, in `self` and in rows, survives checkpoints, snapshots, clean stops and crashes on this kind of disk.
+/// Checks that a machine's state, both in `self` and in rows, survives checkpoints, snapshots, clean stops
+/// and crashes on the given type of storage.
 ///
-/// Each call of `new_disk` gives another, empty disk, and a clone names the same one. `command` makes a command of a number; different
-/// numbers should do different things. The `queries` together should show the whole state.
+/// Each call of `new_disk` must return a new, empty storage, and a clone of it must refer to the same data.
+/// `command` returns the command for a number, and different numbers should have different effects. The
+/// `queries` together should reveal the whole state.
+///
+/// # Panics
+///
+/// Panics if state is lost or changed, or if the commands never change the results of the queries.
 pub fn survival_suite<S: Storage + Clone, M: Machine>(
     mut new_disk: impl FnMut() -> S,
     machine: impl Fn(GroupId) -> M + Send + Sync + 'static,
@@ -35,8 +42,12 @@ pub fn survival_suite<S: Storage + Clone, M: Machine>(
     snapshots_and_stops(&mut make, [&first, &second]);
 }
 
-/// [`survival_suite`] with machines of its own, for who writes a [`Storage`]: one that writes rows with every command, and one that writes
-/// none between checkpoints.
+/// Tests a [`Storage`] implementation by running [`survival_suite`] with two built-in machines. One writes
+/// rows with every command, and the other writes none between checkpoints.
+///
+/// # Panics
+///
+/// Panics if the storage fails a check.
 pub fn rows_suite<S: Storage + Clone>(mut new_disk: impl FnMut() -> S) {
     for has_rows in [true, false] {
         survival_suite(
@@ -48,7 +59,7 @@ pub fn rows_suite<S: Storage + Clone>(mut new_disk: impl FnMut() -> S) {
     }
 }
 
-/// A state machine and what it is asked, in bytes.
+/// A state machine factory, with the encoded commands and queries that test it.
 pub(super) struct Program<'a, T> {
     pub(super) machine: Box<dyn Fn(Box<dyn Rows>) -> T + 'a>,
     pub(super) command: Box<dyn Fn(u64) -> Bytes + 'a>,
@@ -56,7 +67,8 @@ pub(super) struct Program<'a, T> {
 }
 
 impl<'a, M: Machine> Program<'a, Adapter<M>> {
-    /// Where a node would end its process, this one panics.
+    /// Creates a `Program` for a typed `Machine`. Its adapter panics on errors for which a real node would
+    /// exit.
     pub(super) fn typed(
         machine: impl Fn(GroupId) -> M + Send + Sync + 'static,
         command: impl Fn(u64) -> M::Command + 'a,
@@ -68,8 +80,8 @@ impl<'a, M: Machine> Program<'a, Adapter<M>> {
             Adapter::new(rows, move |group| make(group)).with_fatal(|words| panic!("{words}"))
         };
         let command =
-            move |number| Adapter::<M>::command(&command(number)).expect("a command has a byte form");
-        let query = |query| Adapter::<M>::query(&query).expect("a query has a byte form");
+            move |number| Adapter::<M>::command(&command(number)).expect("a command must be encodable");
+        let query = |query| Adapter::<M>::query(&query).expect("a query must be encodable");
         Program {
             machine: Box::new(machine),
             command: Box::new(command),
@@ -78,14 +90,14 @@ impl<'a, M: Machine> Program<'a, Adapter<M>> {
     }
 }
 
-/// How long a disk may say nothing.
+/// The timeout for each completion from the storage.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A program on a disk, with one worker.
+/// A harness that runs a `Program` on a `Storage` with one worker.
 pub(super) struct OnDisk<'a, S: Storage, T> {
     process: Option<Process<S::Log>>,
     disk: S,
-    /// The incarnation of the last start, and the roster that it kept.
+    /// The incarnation of the last start, and the roster that was stored during it.
     last: (u64, Vec<u8>),
     program: &'a Program<'a, T>,
 }
@@ -100,7 +112,7 @@ struct Queue(Sender<Completion>);
 
 impl CompletionSink for Queue {
     fn complete(&self, completion: Completion) {
-        let _ = self.0.send(completion); // nobody listens after a crash
+        let _ = self.0.send(completion); // fails after a simulated crash
     }
 }
 
@@ -122,7 +134,7 @@ impl<'a, S: Storage, T> OnDisk<'a, S, T> {
         let process = self.process();
         process.log.write_here();
         let completion = process.completions.recv_timeout(DEADLINE);
-        completion.unwrap_or_else(|_| panic!("the disk never tells of {awaited}"))
+        completion.unwrap_or_else(|_| panic!("timed out waiting for {awaited}"))
     }
 }
 
@@ -161,7 +173,7 @@ impl<S: Storage + Clone, T: StateMachine> MachineHarness for OnDisk<'_, S, T> {
         loop {
             match self.completion("a durable batch") {
                 Completion::Durable { .. } => return,
-                Completion::Installed { is_installed, .. } => assert!(is_installed, "the snapshot is news"),
+                Completion::Installed { is_installed, .. } => assert!(is_installed, "the snapshot is newer"),
                 _ => {}
             }
         }

@@ -1,4 +1,5 @@
-//! A small deterministic state machine: every group is a sum, a clock and a digest of everything applied.
+//! A small deterministic state machine for tests. Each group's state is a sum, a clock and a digest of all
+//! applied entries.
 
 use super::mem_disk::MemDisk;
 use crate::machine::{Queried, SplitChild, StateMachine};
@@ -7,14 +8,18 @@ use crate::types::{Entry, EntryId, GroupId, Membership, NodeId, Payload, Replica
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Adds numbers. A command is a number (8 bytes, little endian; anything else counts as 0), its answer the new sum.
-/// The empty query answers the sum; the query `clock` first advances the group clock to the leader's stamp, then
-/// answers it. The command of [`Tally::split`] gives half of the sum to a new group.
+/// A state machine for tests that keeps a sum for each group.
+///
+/// A command is a number to add, as 8 little-endian bytes, and its answer is the new sum. Any other command
+/// adds 0. The command from [`Tally::split`] also moves half of the sum to a new group.
+///
+/// The empty query returns the sum. The query `clock` advances the group clock to the leader's timestamp and
+/// returns it.
 #[derive(Debug)]
 pub struct Tally {
     disk: MemDisk,
     groups: BTreeMap<GroupId, Sum>,
-    /// What groups begin with that were split off, until they are opened.
+    /// The initial states of groups that a split created but that are not open yet.
     inherited: BTreeMap<GroupId, Sum>,
     split_off: Vec<SplitChild>,
     is_closed: bool,
@@ -24,14 +29,14 @@ pub struct Tally {
     pub(crate) cache: Cache,
 }
 
-/// A pretended cache: each command or query in `cold` needs a load whenever it is tried.
+/// A simulated row cache. Each command or query in `cold` needs a load every time it is attempted.
 #[cfg(test)]
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     pub(crate) cold: Vec<Bytes>,
-    /// The last load that was queued.
+    /// The ID of the last load that was queued.
     pub(crate) queued: u64,
-    /// The last load that has ended.
+    /// The ID of the last load that has completed.
     pub(crate) loaded: u64,
     /// The number of entries in each call of `prepare`.
     pub(crate) prepared: Vec<usize>,
@@ -60,7 +65,7 @@ struct Sum {
 }
 
 impl Tally {
-    /// A machine whose checkpoints are on `disk`.
+    /// Creates a machine that stores its checkpoints on `disk`.
     pub fn new(disk: MemDisk) -> Tally {
         Tally {
             disk,
@@ -74,7 +79,8 @@ impl Tally {
         }
     }
 
-    /// The command that splits a group: `child` gets half of its sum, and these voters.
+    /// Returns a command that splits a group. The new group `child` gets half of the sum and has `voters` as
+    /// its voters.
     pub fn split(child: GroupId, voters: &[(ReplicaId, NodeId)]) -> Bytes {
         let voters = voters.iter().flat_map(|(replica, node)| [replica.0, node.0]);
         let numbers = std::iter::once(child.0).chain(voters);
@@ -82,17 +88,19 @@ impl Tally {
         SPLITS.iter().copied().chain(numbers).collect()
     }
 
-    /// From now on no replica is made because a member says so, and none buried that is not here: as if another worker had them.
+    /// Makes `may_create` and `may_bury` return `false`, as if unknown groups belonged to another worker. The
+    /// worker then neither creates replicas at a member's request nor writes tombstones for groups that it
+    /// does not host.
     pub fn refuse_newcomers(&mut self) {
         self.is_closed = true;
     }
 
-    /// The command that adds `number`.
+    /// Returns the command that adds `number` to the sum.
     pub fn add(number: u64) -> Bytes {
         Bytes::copy_from_slice(&number.to_le_bytes())
     }
 
-    /// Reads an answer.
+    /// Decodes the number in an answer. Returns 0 if the answer is not 8 bytes long.
     pub fn number(answer: &Bytes) -> u64 {
         number(answer)
     }
@@ -103,12 +111,21 @@ impl Tally {
         self.inherited.contains_key(&child)
     }
 
-    /// The group's sum.
+    /// Returns the current sum of `group`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group is not open.
     pub fn sum(&self, group: GroupId) -> u64 {
         self.groups[&group].sum
     }
 
-    /// A digest over every entry applied: equal on replicas that applied the same entries in the same order.
+    /// Returns the last applied entry of `group` and a digest of all applied entries. Replicas that applied
+    /// the same entries in the same order have equal digests.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group is not open.
     pub fn digest(&self, group: GroupId) -> (EntryId, u64) {
         let sum = &self.groups[&group];
         (sum.applied, sum.digest)
@@ -255,7 +272,7 @@ impl StateMachine for Tally {
 /// The first bytes of a command that splits its group.
 const SPLITS: &[u8] = b"split";
 
-/// The group that an entry splits off.
+/// Returns the child group that `entry` creates, if it is a split command.
 fn offspring(entry: &Entry) -> Option<SplitChild> {
     let Payload::Command(_, command) = &entry.payload else {
         return None;
@@ -275,7 +292,7 @@ fn offspring(entry: &Entry) -> Option<SplitChild> {
 }
 
 impl Sum {
-    /// What a new group gets.
+    /// Removes half of the sum, and returns it as the initial state of a child group.
     fn halve(&mut self) -> Sum {
         let given = self.sum / 2;
         self.sum -= given;

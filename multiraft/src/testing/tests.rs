@@ -1,4 +1,4 @@
-//! The in-memory parts pass the suites.
+//! Runs the conformance suites against the in-memory disk, the in-memory network and `Tally`.
 
 use super::*;
 use crate::bulk::{Bulk, BulkOutcome, BulkSink};
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 
 mod survival;
 
-/// What a check that must fail said.
+/// Runs `check`, which must panic, and returns its panic message.
 pub(super) fn failure<T>(check: impl FnOnce() -> T) -> String {
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(check));
     let panic = outcome.err().expect("the check finds nothing");

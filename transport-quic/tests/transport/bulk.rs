@@ -1,5 +1,7 @@
-//! Bulk streams between transports: bounds, the rate, ends in the middle, and bytes that break the protocol. What every
-//! network must do with them is in the suite of `conformance.rs`.
+//! Tests bulk streams between transports: concurrency limits, rate limiting, interrupted streams and protocol
+//! violations.
+//!
+//! `conformance.rs` tests the behaviour that every network implementation must have.
 
 use crate::hostile::{closed, member, say_hello};
 use crate::parts::{Ca, Node, connect, pair, run, within};
@@ -12,7 +14,7 @@ use std::time::{Duration, Instant};
 use transport_quic::limits::{BULK_IN_MAX, BULK_OUT_MAX};
 use transport_quic::{ALPN_PEER, Code, Config, Options};
 
-/// Lets `node` take bulk streams.
+/// Installs a recorder as the bulk sink of `node`. Returns the recorder and the channel of its events.
 fn takes_bulk(node: &Node) -> (BulkRecorder, Receiver<BulkSeen>) {
     let (recorder, seen) = BulkRecorder::new();
     node.bulk.set(Arc::new(recorder.clone()));
@@ -25,7 +27,7 @@ fn send(node: &Node, to: u64, bytes: usize) -> (BulkHandle, BulkWatch) {
     (node.transport.send_bulk(Bulk { to, header, source }), watch)
 }
 
-/// Waits on a thread of its own: the test's may be needed meanwhile.
+/// Waits for the outcome of a bulk stream on a blocking thread, so that the test's own thread stays free.
 async fn outcome(watch: BulkWatch) -> BulkOutcome {
     within(tokio::task::spawn_blocking(move || watch.outcome()))
         .await
@@ -112,7 +114,7 @@ fn a_stream_to_a_node_that_is_removed_or_not_linked_ends() {
         let ended = outcome(watch).await;
         assert_eq!(
             ended,
-            BulkOutcome::Cancelled("the node is no member any more".to_owned())
+            BulkOutcome::Cancelled("the node is no longer a member".to_owned())
         );
         recorder.hold(false);
         assert_eq!(outcome(send(&one, 2, 1).1).await, not_sent("no link is up"));
@@ -145,7 +147,8 @@ fn all_streams_of_a_node_together_keep_to_its_rate() {
     });
 }
 
-/// The stream of a peer that says hello by hand, up to and with the header.
+/// Connects as node 2 with a raw QUIC client, sends a bulk hello, and opens a bulk stream with the header
+/// `hi`.
 async fn by_hand(
     ca: &Ca,
     node: &Node,
@@ -163,7 +166,7 @@ async fn by_hand(
     (endpoint, connection, send, receive)
 }
 
-/// One piece of three bytes, then a trailer of these.
+/// Encodes the piece `abc`, followed by a trailer with the given length and checksum.
 fn piece_and_end(bytes: u64, checksum: u32) -> Vec<u8> {
     let end = [
         &[0, 0, 0, 13, 1][..],
@@ -240,7 +243,7 @@ fn only_the_process_that_is_linked_may_send_in_bulk() {
         send.write_all(&hello).await.unwrap();
         let (code, words) = closed(&connection).await;
         assert_eq!(code, Code::Refused as u64);
-        assert_eq!(words, "a bulk stream of a process of node 2 that is not linked");
+        assert_eq!(words, "bulk stream refused: this process of node 2 has no link");
     });
 }
 

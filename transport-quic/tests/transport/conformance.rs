@@ -1,4 +1,4 @@
-//! multiraft's suite against the real transport, over loopback sockets.
+//! Runs multiraft's conformance suites for networks against the QUIC transport, over loopback sockets.
 
 use crate::parts::{Ca, Node, pair, run};
 use bytes::Bytes;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport_quic::Transport;
 
-/// How a frame of the harness begins; no frame of the suite does.
+/// The prefix of the harness's end markers. No frame of the test suite begins with it.
 const END: &[u8] = b"everything before this has arrived";
 const LANES: [Lane; 2] = [Lane::Control, Lane::Entries];
-/// An end that found its lane full is sent again after this time.
+/// The interval after which an end marker is resent, in case a full lane dropped it.
 const AGAIN: Duration = Duration::from_millis(20);
 
 struct Linked {
@@ -31,7 +31,8 @@ impl Linked {
         }
     }
 
-    /// Waits for everything sent to this node until now. Lanes are in order, so an end behind it on each lane tells.
+    /// Collects all frames sent to node `to` so far. Sends an end marker on each lane and waits for both,
+    /// which is enough because lanes preserve order.
     fn drain(&mut self, to: usize) {
         self.ends += 1;
         let ends = LANES.map(|lane| [END, &[lane as u8], &self.ends.to_le_bytes()].concat());
@@ -52,7 +53,7 @@ async fn collect(nodes: &mut [Node; 2], to: usize, ends: [Bytes; 2]) -> Vec<(Nod
             if let Some(at) = ends.iter().position(|end| *end == frame) {
                 missing[at] = false;
             } else if !frame.starts_with(END) {
-                frames.push((from, frame)); // else an end sent again
+                frames.push((from, frame)); // skips duplicate end markers
             }
             if !missing.contains(&true) {
                 break;

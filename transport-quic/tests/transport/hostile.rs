@@ -1,4 +1,5 @@
-//! Bytes that break the protocol, from strangers and from members: the connection ends, the node goes on.
+//! Tests that a protocol violation by a client, an unknown host or a member closes only that connection, and
+//! that the node keeps serving.
 
 use crate::parts::{Ca, Node, connect, run, within};
 use multiraft::NodeId;
@@ -25,7 +26,8 @@ async fn uni(connection: &Connection, bytes: &[u8]) {
         .unwrap();
 }
 
-/// A hello by hand, as `hello.rs` describes it: from node 2 to node 1.
+/// Sends a manually encoded hello from node 2 to node 1, in the format of `hello.rs`, and checks the
+/// response.
 pub(crate) async fn say_hello(connection: &Connection, ca: &Ca, purpose: u8) {
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
     let mut body = vec![0, 5, 0, 5];
@@ -39,7 +41,8 @@ pub(crate) async fn say_hello(connection: &Connection, ca: &Ca, purpose: u8) {
     assert_eq!(answer[4..8], [0, 5, 0, 5], "the node says hello in turn");
 }
 
-/// A member that has said hello and may now misbehave.
+/// Connects to `node` as node 2 with a raw QUIC client and exchanges hellos, so that the test can send
+/// arbitrary bytes as a member.
 pub(crate) async fn member(ca: &Ca, node: &Node) -> (quinn::Endpoint, Connection) {
     node.transport.set_peer(NodeId(2), "127.0.0.1:9".to_owned());
     let (endpoint, connection) = connect(Some(&ca.node(2)), ca, ALPN_PEER, node.address()).await;
@@ -71,7 +74,7 @@ fn a_client_with_a_bad_length_is_closed() {
             send.write_all(&bad).await.unwrap();
             let (code, reason) = closed(&connection).await;
             assert_eq!(code, Code::Protocol as u64);
-            assert!(reason.contains("a length of"), "{reason}");
+            assert!(reason.contains("invalid message length"), "{reason}");
         }
         assert_eq!(node.transport.stats().violations, 2);
         still_serves(&ca, &node).await;
@@ -97,7 +100,8 @@ fn strangers_without_a_certificate_or_protocol_are_refused() {
     run(async {
         let ca = Ca::new();
         let node = Node::start(ca.node(1));
-        // TLS 1.3 lets a client believe it is connected before the server has looked at its certificate.
+        // In TLS 1.3, the client's handshake can complete before the server has verified the client's
+        // certificate.
         let (_endpoint, nobody) = connect(None, &ca, ALPN_CLIENT, node.address()).await;
         if let Ok(connection) = nobody {
             let error = within(connection.closed()).await;
@@ -126,7 +130,7 @@ fn a_client_cannot_pose_as_a_node() {
             (code, reason.as_str()),
             (
                 Code::NotANode as u64,
-                "the certificate of client-app is not one for nodes"
+                "the certificate of client-app is not a node certificate"
             )
         );
     });

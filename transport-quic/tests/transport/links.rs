@@ -1,4 +1,4 @@
-//! Links come up, carry frames in order, refuse strangers with a reason, and come back.
+//! Tests that links are established, deliver frames in order, and recover from restarts and socket errors.
 
 use crate::parts::{Ca, DEADLINE, Node, pair, run, within};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use transport_quic::LinkState;
 use transport_quic::limits::{LANE_BYTES_MAX, LANE_FRAMES_MAX};
 
-/// A frame whose bytes follow from its number.
+/// Returns a frame whose size and content are derived from `number`.
 fn numbered(number: u32) -> Vec<Bytes> {
     let head = Bytes::copy_from_slice(&number.to_be_bytes());
     let size = match number % 50 {
@@ -87,7 +87,7 @@ fn the_higher_id_dials_when_the_lower_one_does_not() {
     run(async {
         let ca = Ca::new();
         let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
-        // Nobody listens there; but node 1 knows that node 2 is a member.
+        // No process listens on this address, so node 1 cannot dial node 2, but knows it as a member.
         one.transport.set_peer(NodeId(2), "127.0.0.1:9".to_owned());
         two.meet(&one);
         one.state(2, |s| {
@@ -109,7 +109,8 @@ fn a_killed_and_restarted_peer_is_noticed_and_linked_within_a_second() {
         let restarted = Instant::now();
         let two = Node::start_at(ca.node(2), address, 2, [7; 32]);
         two.meet(&one);
-        // Something to answer with a reset; raft would send within milliseconds.
+        // Send a packet that the restarted node answers with a stateless reset. In production, Raft would
+        // send one within milliseconds.
         one.send(2, Lane::Control, vec![Bytes::from_static(b"anybody there?")]);
         one.state(2, |s| {
             *s == LinkState::Up {
@@ -171,7 +172,7 @@ fn a_full_lane_drops_and_counts_and_the_other_lane_goes_on() {
         one.send(2, Lane::Control, vec![Bytes::from_static(b"beat")]);
         assert_eq!(two.frame().await.1, "beat");
         two.recorder.open_gate();
-        // What was not dropped still arrives.
+        // The frames that were not dropped still arrive.
         assert_eq!(two.frame().await.1, bulk);
     });
 }
@@ -214,7 +215,7 @@ fn an_error_of_the_socket_that_passes_does_not_end_a_nodes_network() {
         let at = first.local_addr().unwrap();
         second.connect(at).unwrap();
         drop(first);
-        second.send(b"anybody there?").unwrap(); // that nobody is, is what node 2 reads first
+        second.send(b"anybody there?").unwrap(); // node 2's first read reports "connection refused"
         let two = Node::start_on(second, ca.node(2));
         let one = Node::start_at(ca.node(1), at, 1, [7; 32]);
         one.meet(&two);
@@ -228,7 +229,8 @@ fn an_error_of_the_socket_that_passes_does_not_end_a_nodes_network() {
 #[test]
 fn a_port_that_gives_nothing_but_errors_is_given_up_and_told_of() {
     run(async {
-        // A TCP listener has no datagrams, and says so as soon as somebody calls.
+        // Reading datagrams from a TCP listener fails. An incoming connection makes it readable, which
+        // triggers the read.
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let _caller = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let node = Node::start_on(OwnedFd::from(listener).into(), Ca::new().node(1));

@@ -1,5 +1,6 @@
-//! What the transports of this process logged: one collector for all tests, so look for an address or a name that only
-//! one of them has.
+//! Captures the log output of all transports in the test process.
+//!
+//! All tests share one collector, so a test should search for an address or a name that only it uses.
 
 use crate::parts::DEADLINE;
 use std::io;
@@ -21,7 +22,7 @@ impl io::Write for Collector {
     }
 }
 
-/// Collects from now on.
+/// Installs the log collector, unless it is already installed.
 pub(crate) fn start() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
@@ -32,7 +33,7 @@ pub(crate) fn start() {
     });
 }
 
-/// Waits for a line that contains all of this.
+/// Waits for a log line that contains all of `parts`.
 pub(crate) async fn expect(parts: &[&str]) {
     let begun = Instant::now();
     loop {

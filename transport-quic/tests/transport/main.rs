@@ -1,4 +1,5 @@
-//! Transports on real loopback sockets. Every wait is for an event, with a deadline that fails the test.
+//! Integration tests that run transports on real loopback sockets. Every wait is for an event, and fails the
+//! test after a deadline.
 
 #![cfg(test)]
 

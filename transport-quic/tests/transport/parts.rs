@@ -1,4 +1,4 @@
-//! What the tests are made of: a CA, certificates, a node on its own runtime, sinks that record, a raw QUIC
+//! Test fixtures: a CA that issues certificates, a node on its own runtime, recording sinks and a raw QUIC
 //! client.
 
 use crate::logs;
@@ -27,10 +27,11 @@ use transport_quic::{
 };
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Long enough for a busy machine, short enough to fail a run.
+/// The timeout for every wait in the tests. It is long enough for a busy machine, and still ends a run that
+/// hangs.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Runs a test's body on a runtime of its own, within the deadline.
+/// Runs a test's body on a new runtime, and panics if it exceeds `DEADLINE`.
 pub(crate) fn run<T>(body: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -39,14 +40,14 @@ pub(crate) fn run<T>(body: impl Future<Output = T>) -> T {
     runtime.block_on(within(body))
 }
 
-/// Waits for what must come.
+/// Awaits `wait`, and panics if it does not complete within `DEADLINE`.
 pub(crate) async fn within<T>(wait: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, wait)
         .await
         .expect("it did not happen in time")
 }
 
-/// A CA.
+/// A certificate authority that issues node and client certificates for tests.
 pub(crate) struct Ca {
     pub(crate) certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
@@ -58,7 +59,7 @@ impl Ca {
         Ca::named("a test CA")
     }
 
-    /// Two CAs of one name have different keys all the same.
+    /// Creates a CA with the given name and a new key. Two CAs with the same name still have different keys.
     pub(crate) fn named(name: &str) -> Ca {
         let cluster = ClusterId([5; 16]);
         let mut params = CertificateParams::new(vec![format!("cluster-{cluster}")]).unwrap();
@@ -115,7 +116,7 @@ impl Ca {
     }
 }
 
-/// What arrived at a node.
+/// A link change, frame or request that a test node received.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     Link(NodeId, LinkState),
@@ -123,7 +124,7 @@ pub(crate) enum Event {
     Asked(String, Bytes),
 }
 
-/// Records frames and link changes, and echoes requests unless told to keep or drop them.
+/// A sink that records frames and link changes. It echoes requests, unless `keep` or `drop` is set.
 pub(crate) struct Recorder {
     events: mpsc::UnboundedSender<Event>,
     pub(crate) kept: Mutex<Vec<Reply>>,
@@ -133,7 +134,7 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Holds up every delivery of the frames whose first byte is 255.
+    /// Blocks the delivery of frames whose first byte is 255 until `open_gate` is called.
     pub(crate) fn shut_gate(&self) {
         *self.gate.0.lock().unwrap() = true;
     }
@@ -145,7 +146,8 @@ impl Recorder {
 
     fn answer(&self, from: String, payload: Bytes, reply: Reply) {
         let asked = Event::Asked(from, payload.clone());
-        // Whoever hears of the request finds its reply kept.
+        // Store the reply before sending the event, so that a test that sees the event finds the reply in
+        // `kept`.
         if self.keep.load(Ordering::SeqCst) {
             self.kept.lock().unwrap().push(reply);
         } else if !self.drop.load(Ordering::SeqCst) {
@@ -158,7 +160,8 @@ impl Recorder {
 impl FrameSink for Recorder {
     fn deliver(&self, from: NodeId, frame: Bytes) {
         if frame[0] == 255 {
-            // Otherwise the runtime's other thread may sleep on, and nobody reads the socket.
+            // Without `block_in_place`, the runtime's other thread may stay asleep, and the socket would not
+            // be read.
             tokio::task::block_in_place(|| {
                 let shut = self.gate.0.lock().unwrap();
                 drop(self.gate.1.wait_while(shut, |shut| *shut).unwrap());
@@ -172,7 +175,7 @@ impl FrameSink for Recorder {
     }
 }
 
-/// What a node says of itself that nobody admits.
+/// An introduction that the `Recorder` gate always rejects.
 pub(crate) const STRANGER: &[u8] = b"another disk";
 
 impl Gate for Recorder {
@@ -199,7 +202,7 @@ impl ClientSink for Recorder {
     }
 }
 
-/// Bulk streams go to whoever was put here last.
+/// A bulk sink that forwards streams to the sink most recently passed to `set`.
 #[derive(Default)]
 pub(crate) struct BulkSwitch(Mutex<Option<Arc<dyn BulkSink>>>);
 
@@ -216,7 +219,7 @@ impl BulkSink for BulkSwitch {
     }
 }
 
-/// A transport on its own runtime, so that it can die without a goodbye.
+/// A transport on its own runtime, so that a test can kill it without closing its connections.
 pub(crate) struct Node {
     pub(crate) transport: Arc<Transport>,
     pub(crate) recorder: Arc<Recorder>,
@@ -244,7 +247,7 @@ impl Node {
         })
     }
 
-    /// The first process of a node, at any port.
+    /// Returns the configuration for a node's first incarnation, listening on a free port.
     pub(crate) fn config(credentials: Credentials) -> Config {
         Config {
             credentials,
@@ -261,7 +264,7 @@ impl Node {
         Node::begin(|handle, sinks| Transport::start(config, handle, sinks))
     }
 
-    /// With a socket that is bound already.
+    /// Starts a node on a socket that is already bound.
     pub(crate) fn start_on(socket: UdpSocket, credentials: Credentials) -> Node {
         let config = Node::config(credentials);
         Node::begin(|handle, sinks| Transport::start_on(socket, config, handle, sinks))
@@ -301,7 +304,7 @@ impl Node {
         self.transport.local_addr().unwrap()
     }
 
-    /// Tells this node of another.
+    /// Adds `other` as a peer of this node.
     pub(crate) fn meet(&self, other: &Node) {
         self.transport
             .set_peer(other.transport.node(), other.address().to_string());
@@ -311,7 +314,7 @@ impl Node {
         within(self.events.recv()).await.expect("the recorder lives")
     }
 
-    /// The next change of a link, skipping other events.
+    /// Waits for the next link change and returns the new state, skipping other events.
     pub(crate) async fn link(&mut self) -> LinkState {
         loop {
             if let Event::Link(_, state) = self.event().await {
@@ -320,7 +323,7 @@ impl Node {
         }
     }
 
-    /// The next frame, skipping other events.
+    /// Waits for the next frame and returns it with its sender, skipping other events.
     pub(crate) async fn frame(&mut self) -> (NodeId, Bytes) {
         loop {
             if let Event::Frame(from, frame) = self.event().await {
@@ -329,7 +332,7 @@ impl Node {
         }
     }
 
-    /// The next request, skipping other events.
+    /// Waits for the next request and returns it with its sender's name, skipping other events.
     pub(crate) async fn asked(&mut self) -> (String, Bytes) {
         loop {
             if let Event::Asked(from, payload) = self.event().await {
@@ -338,7 +341,7 @@ impl Node {
         }
     }
 
-    /// Waits until the link to `peer` is in a state that `wanted` picks.
+    /// Waits until the state of the link to `peer` satisfies `wanted`, and returns that state.
     pub(crate) async fn state(&self, peer: u64, wanted: impl Fn(&LinkState) -> bool) -> LinkState {
         let mut states = self.transport.watch(NodeId(peer)).unwrap();
         within(states.wait_for(wanted)).await.unwrap().clone()
@@ -353,12 +356,12 @@ impl Node {
         .await;
     }
 
-    /// Waits until a connection was refused for this reason.
+    /// Waits until this node has counted a connection that the side `by` refused for `reason`.
     pub(crate) async fn counts(&self, by: By, reason: Refusal) {
         let count = || self.transport.stats().refusals.count(by, reason);
         let counted = async {
             while count() == 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await; // pace: polling, bounded below
+                tokio::time::sleep(Duration::from_millis(5)).await; // pace: polls until the timeout below
             }
         };
         let counted = tokio::time::timeout(DEADLINE, counted).await;
@@ -393,7 +396,8 @@ impl Node {
         outcome
     }
 
-    /// Dies without a word, as a killed process does. Its port is free afterwards.
+    /// Stops the node without notifying its peers, like a killed process. Returns its address, which is free
+    /// afterwards.
     pub(crate) fn kill(mut self) -> SocketAddr {
         let address = self.address();
         self.recorder.open_gate();
@@ -414,7 +418,7 @@ impl Drop for Node {
     }
 }
 
-/// Two nodes that know each other, linked.
+/// Starts nodes 1 and 2, and waits until the link between them is up.
 pub(crate) async fn pair(ca: &Ca) -> (Node, Node) {
     let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
     two.meet(&one);
@@ -424,7 +428,8 @@ pub(crate) async fn pair(ca: &Ca) -> (Node, Node) {
     (one, two)
 }
 
-/// Connects as anybody might.
+/// Connects to `address` with a raw QUIC client, using the given ALPN protocol and optional client
+/// certificate.
 pub(crate) async fn connect(
     credentials: Option<&Credentials>,
     ca: &Ca,

@@ -1,5 +1,7 @@
-//! Whoever must not be linked is refused, and both sides know why: each case is asserted on the dialer and on the
-//! acceptor, in the state of the link or the log, in the words and in the counter by reason.
+//! Tests that invalid peers are refused, and that both sides report the reason.
+//!
+//! Each case checks the dialer and the acceptor: the message in the link state or the log, and the refusal
+//! counter.
 
 use crate::logs;
 use crate::parts::{Ca, DAY, Node, STRANGER, connect, pair, run, within};
@@ -9,22 +11,23 @@ use transport_quic::{
     ALPN_PEER, By, CertifiedName, ClusterId, Code, Config, Credentials, LinkState, MUST_END, Refusal,
 };
 
-/// What both sides must say of a refused connection.
+/// The reports that both sides must produce for a refused connection.
 struct Expected {
     reason: Refusal,
-    /// Words in the dialer's link state and log.
+    /// The text expected in the dialer's link state and log.
     dialer: &'static str,
-    /// Words in the acceptor's log.
+    /// The text expected in the acceptor's log.
     acceptor: &'static str,
-    /// Who refuses.
+    /// Whether the dialer, rather than the acceptor, refuses the connection.
     by_dialer: bool,
 }
 
-/// Node 1 dials node 2, which knows node 1 to be a member; returns once both sides have told what is expected.
+/// Starts two nodes and lets the first dial the second, which knows it as a member. Waits until both report
+/// the `expected` refusal.
 async fn refused(first: Credentials, second: Credentials, expected: &Expected) {
     let (dialer, acceptor) = (Node::start(first), Node::start(second));
     let id = acceptor.transport.node();
-    // Nobody listens there: the acceptor does not dial.
+    // No process listens on this address, so the acceptor's own dial attempts never connect.
     acceptor
         .transport
         .set_peer(dialer.transport.node(), "127.0.0.1:9".to_owned());
@@ -56,7 +59,7 @@ async fn both_know(dialer: &Node, acceptor: &Node, dialed: u64, expected: &Expec
 #[test]
 fn a_certificate_of_another_ca_is_refused_by_the_dialer() {
     run(async {
-        // Of another name, and of the same name with another key.
+        // Test a CA with a different name, and a CA with the same name but a different key.
         for name in ["another CA", "a test CA"] {
             let expected = Expected {
                 reason: Refusal::WrongCa,
@@ -95,9 +98,10 @@ fn another_cluster_under_the_same_ca_is_refused() {
         credentials.cluster = ClusterId([6; 16]);
         let expected = Expected {
             reason: Refusal::WrongCluster,
-            dialer: "closed by the peer: a hello for cluster 06060606060606060606060606060606, this is cluster \
-                     05050505050505050505050505050505",
-            acceptor: "a hello for cluster 06060606060606060606060606060606, this is cluster 0505050505050505",
+            dialer: "closed by the peer: the hello is for cluster 06060606060606060606060606060606, but this \
+                     is cluster 05050505050505050505050505050505",
+            acceptor: "the hello is for cluster 06060606060606060606060606060606, but this is cluster \
+                       0505050505050505",
             by_dialer: false,
         };
         refused(credentials, ca.node(2), &expected).await;
@@ -112,8 +116,8 @@ fn a_node_that_claims_another_id_than_its_certificate_is_refused() {
         credentials.name = CertifiedName::Node(NodeId(3));
         let expected = Expected {
             reason: Refusal::WrongNode,
-            dialer: "closed by the peer: node 3 in the hello, node 1 in the certificate",
-            acceptor: "node 3 in the hello, node 1 in the certificate",
+            dialer: "closed by the peer: the hello names node 3, but the certificate names node 1",
+            acceptor: "the hello names node 3, but the certificate names node 1",
             by_dialer: false,
         };
         refused(credentials, ca.node(5), &expected).await;
@@ -134,7 +138,7 @@ fn another_node_than_the_one_configured_at_an_address_is_refused() {
             acceptor: "refused by the other side: this node's certificate names another node",
             by_dialer: true,
         };
-        // The log escapes the quotes.
+        // Match only the text before the quotes, because the log escapes them.
         let expected = Expected {
             dialer: &expected.dialer[..80],
             ..expected
@@ -207,14 +211,15 @@ fn an_older_process_of_a_node_is_refused_and_stays_refused() {
         let stale = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 0, [9; 32]);
         let expected = Expected {
             reason: Refusal::DuplicateNode,
-            dialer: "node 1 calls with incarnation 0, but was seen with 1",
-            acceptor: "node 1 calls with incarnation 0, but was seen with 1",
+            dialer: "node 1 connected with incarnation 0, but was seen with 1",
+            acceptor: "node 1 connected with incarnation 0, but was seen with 1",
             by_dialer: false,
         };
         stale.meet(&two);
         both_know(&stale, &two, 2, &expected).await;
         assert!(two.transport.is_up(NodeId(1)), "the living link stays");
-        // Also when the newer process is gone: a disk that was rolled back must not vote again.
+        // The older process is also refused after the newer one has exited, because a disk that was rolled
+        // back must not vote again.
         within(one.transport.shutdown()).await;
         two.state(1, |state| !matches!(state, LinkState::Up { .. })).await;
         let before = two
@@ -244,8 +249,9 @@ fn two_processes_with_one_identity_are_told_apart_and_the_second_is_refused() {
         twin.meet(&two);
         let expected = Expected {
             reason: Refusal::DuplicateNode,
-            dialer: "closed by the peer: node 1 runs twice: another process with the same identity",
-            acceptor: "node 1 runs twice: another process with the same identity and incarnation is linked from",
+            dialer: "closed by the peer: node 1 is running twice: another process with the same identity",
+            acceptor: "node 1 is running twice: another process with the same identity and incarnation is \
+                       linked from",
             by_dialer: false,
         };
         both_know(&twin, &two, 2, &expected).await;
@@ -302,7 +308,7 @@ fn a_copy_of_a_running_node_is_refused_and_the_original_stays_linked() {
         two.counts(By::Us, Refusal::DuplicateNode).await;
         assert!(one.transport.is_up(NodeId(2)) && two.transport.is_up(NodeId(1)));
         assert_eq!(two.transport.links()[0].reconnects, 0);
-        // A process that moved on while its predecessor was there to answer for it comes in once that has ended.
+        // Once the original has exited, a newer process from another address is accepted.
         drop(copy);
         within(one.transport.shutdown()).await;
         let next = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 3, [7; 32]);
@@ -328,7 +334,7 @@ fn a_copy_that_calls_a_restarted_node_first_is_refused_while_the_original_lives_
     });
 }
 
-/// A hello by hand from node 2 to node 1 that claims these wire versions.
+/// Encodes a hello from node 2 to node 1 that announces the given range of wire versions.
 fn hello_of(versions: [u16; 2], ca: &Ca) -> Vec<u8> {
     let mut body = versions.map(u16::to_be_bytes).concat();
     body.extend_from_slice(&ca.cluster.0);
@@ -346,7 +352,7 @@ fn a_node_of_other_wire_versions_is_refused_by_name() {
         let connection = connection.unwrap();
         let (mut send, _receive) = connection.open_bi().await.unwrap();
         send.write_all(&hello_of([6, 7], &ca)).await.unwrap();
-        let words = "the peer speaks wire versions 6 to 7, this node version 5: upgrade the older of the two";
+        let words = "the peer supports wire versions 6 to 7, but this node supports version 5: upgrade the older node";
         let quinn::ConnectionError::ApplicationClosed(close) = within(connection.closed()).await else {
             panic!("closed in another way");
         };

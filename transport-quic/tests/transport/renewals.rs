@@ -1,5 +1,5 @@
-//! Certificates and links are renewed while frames and calls travel: nothing is lost, nothing goes down. And nodes
-//! that leave.
+//! Tests that renewing certificates and links under traffic loses no messages and causes no downtime. Also
+//! tests the removal of peers.
 
 use crate::parts::{Ca, Event, Node, connect, pair, run, within};
 use bytes::Bytes;
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use transport_quic::{ALPN_CLIENT, By, Config, LinkState, Options, Refusal};
 
-/// Sends numbered frames and calls both ways until both nodes counted so many renewals.
+/// Sends numbered frames and calls in both directions until both nodes have counted `renewals` renewals, then
+/// checks that all arrived.
 async fn traffic_until_renewed(one: &mut Node, two: &mut Node, renewals: u64) {
     let mut sent = 0_u32;
     let mut calls = Vec::new();
@@ -24,7 +25,7 @@ async fn traffic_until_renewed(one: &mut Node, two: &mut Node, renewals: u64) {
             calls.push(from.begin_call(to, Bytes::copy_from_slice(&sent.to_be_bytes())));
         }
         sent += 1;
-        tokio::time::sleep(Duration::from_micros(200)).await; // pace: traffic over the whole renewal
+        tokio::time::sleep(Duration::from_micros(200)).await; // pace: traffic throughout the renewal
     }
     for call in calls {
         let answered = within(call).await.unwrap();
@@ -51,7 +52,7 @@ fn links_are_renewed_under_traffic_and_lose_nothing() {
         let (mut one, mut two) = pair(&ca).await;
         one.transport.renew(&ca.node(1)).unwrap();
         traffic_until_renewed(&mut one, &mut two, 1).await;
-        // Node 1 dialed: node 2 has to ask it to.
+        // Node 1 dialed the link, so node 2 must ask it to dial the replacement.
         two.transport.renew(&ca.node(2)).unwrap();
         traffic_until_renewed(&mut one, &mut two, 2).await;
     });
@@ -80,7 +81,7 @@ fn old_links_are_dialed_anew() {
     });
 }
 
-/// The certificate a node shows.
+/// Connects as a client and returns the certificate that `node` presents.
 async fn shown(ca: &Ca, node: &Node) -> CertificateDer<'static> {
     let (_endpoint, connection) = connect(Some(&ca.client("app")), ca, ALPN_CLIENT, node.address()).await;
     let chain = connection.unwrap().peer_identity().unwrap();
@@ -99,9 +100,9 @@ fn a_new_certificate_is_shown_at_once_and_a_wrong_one_never() {
         for (wrong, words) in [
             (
                 ca.node(2),
-                "the new certificate was made for node-2, this is node 1",
+                "the new certificate was issued for node-2, but this is node 1",
             ),
-            (foreign, "the new CA stands for cluster 0909"),
+            (foreign, "the new CA belongs to cluster 0909"),
         ] {
             let error = node.transport.renew(&wrong).unwrap_err().to_string();
             assert!(error.starts_with(words), "{error}");
@@ -130,7 +131,7 @@ fn a_ca_is_replaced_without_a_link_going_down() {
                 credentials.roots = roots.clone();
                 node.transport.renew(&credentials).unwrap();
             }
-            // Both nodes renew the link, unless one renewal served both.
+            // Each node triggers a renewal, but one renewal may cover both, so wait for only one more.
             traffic_until_renewed(&mut one, &mut two, step as u64 + 1).await;
         }
         let late = Node::start(old.node(3));

@@ -1,4 +1,4 @@
-//! Calls between nodes and requests of clients.
+//! Tests calls between nodes and requests from clients.
 
 use crate::hostile::member;
 use crate::parts::{Ca, Node, connect, pair, run, within};
@@ -157,7 +157,8 @@ async fn write(stream: &mut SendStream, bytes: &[u8]) {
     within(stream.write_all(bytes)).await.unwrap();
 }
 
-/// All answers of the other side may be here before its receipt for the last call, as for one that it answers unread.
+/// A peer's last reply can arrive before its acknowledgement of the last call. This test forces that order by
+/// replying to a call before reading it.
 #[test]
 fn a_link_that_is_dialed_anew_stays_until_both_sides_have_their_answers() {
     run(async {
@@ -174,7 +175,7 @@ fn a_link_that_is_dialed_anew_stays_until_both_sides_have_their_answers() {
         let (mut answers, mut calls) = within(link.accept_bi()).await.unwrap();
         let (_endpoint, _newer) = member(&ca, &node).await;
         let mut lane = within(link.accept_uni()).await.unwrap();
-        within(lane.read_to_end(2)).await.unwrap(); // the node has begun to end the old link
+        within(lane.read_to_end(2)).await.unwrap(); // the node has started to close the old link
         write(&mut answers, &message(1, b"answer")).await;
         answers.finish().unwrap();
         assert_eq!(within(asked).await.unwrap(), Ok(Bytes::from_static(b"answer")));

@@ -1,4 +1,4 @@
-//! HTTP in front. Every node takes every request.
+//! The HTTP API of the key-value service. Every node accepts every request.
 
 use crate::GROUP;
 use crate::machine::{Command, Kv, Query};

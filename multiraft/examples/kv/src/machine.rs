@@ -1,10 +1,11 @@
-//! The state that is replicated: keys and values in the store's rows, and their number in memory.
+//! The replicated state machine. It keeps keys and values in the store's rows, and the number of keys in
+//! memory.
 
 use multiraft::node::{Context, Machine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Most keys in one answer.
+/// The maximum number of keys that a prefix query returns.
 const SCAN_MAX: usize = 1000;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -26,7 +27,7 @@ pub(crate) enum Query {
 
 impl Machine for Kv {
     type Command = Command;
-    /// How many keys there are now.
+    /// The number of keys after the command.
     type Answer = u64;
     type Query = Query;
     type Found = BTreeMap<String, String>;

@@ -1,4 +1,5 @@
-//! A replicated key-value service: one group over a real disk and mutual TLS. `README.md` runs three of them.
+//! A replicated key-value service with one Raft group, on a real disk and a network with mutual TLS.
+//! `README.md` shows how to run three nodes.
 
 mod http;
 mod machine;
@@ -15,17 +16,18 @@ use transport_quic::{Credentials, Quic};
 
 const GROUP: GroupId = GroupId(1);
 
-/// One node. Its certificates are in ./certs, its data in ./data-ID.
+/// Run one node of the key-value service, with certificates in ./certs and data in ./data-ID.
 #[derive(Parser)]
 struct Arguments {
-    /// This node, from 1.
+    /// The ID of this node, starting at 1.
     id: u64,
-    /// Where it listens: UDP for other nodes, TCP for HTTP.
+    /// The address to listen on, with UDP for other nodes and TCP for HTTP.
     listen: SocketAddr,
-    /// Other nodes, or all: ID=HOST:PORT,...
+    /// The addresses of other nodes, as ID=HOST:PORT,... The list may include this node.
     #[arg(long, value_delimiter = ',', value_parser = peer)]
     peers: Vec<(NodeId, String)>,
-    /// Found the group with the peers, unless this disk has it. Without this, wait to be added.
+    /// Bootstrap the group with the peers, unless this disk already has it. Without this flag, the node waits
+    /// to be added.
     #[arg(long)]
     found: bool,
 }

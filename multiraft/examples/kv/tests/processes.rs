@@ -1,4 +1,5 @@
-//! The example as `README.md` runs it: real processes, certificates from `certs.sh`, `curl` and `kill -9`.
+//! Tests the example as `README.md` runs it, with real processes, certificates from `certs.sh`, `curl` and
+//! `kill -9`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,7 +11,8 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const NODES: u64 = 4;
-/// Some tests need a call to come in time, and one takes the machine.
+/// A lock that runs some tests one at a time. They depend on nodes connecting in time, and one of them
+/// saturates the machine.
 static ALONE: Mutex<()> = Mutex::new(());
 
 struct Cluster {
@@ -19,7 +21,8 @@ struct Cluster {
     running: BTreeMap<u64, Child>,
 }
 
-/// Below the ports that the kernel gives out, so that nobody takes that of a node that is down.
+/// Returns a free local address. Its port is below the kernel's ephemeral range, so that no other socket
+/// takes it while the node is down.
 fn free_address() -> String {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     let next = || 10_000 + (std::process::id() * 16 + GIVEN.fetch_add(1, Ordering::Relaxed)) % 2000;
@@ -72,7 +75,8 @@ impl Cluster {
         fs::read_to_string(self.dir.path().join(format!("{id}.log"))).unwrap_or_default()
     }
 
-    /// Waits until it has ended by itself, with these words.
+    /// Waits until node `id` exits by itself, and asserts that its exit code is 1 and its log contains
+    /// `words`.
     fn ends(&mut self, id: u64, words: &str) {
         let mut child = self.running.remove(&id).expect("it was started");
         let status = until(|| child.try_wait().expect("it is ours"));
@@ -86,7 +90,8 @@ impl Cluster {
         assert!(self.log(id).contains(words), "{}", self.log(id));
     }
 
-    /// The code and the body of the first answer that does not say "again".
+    /// Sends an HTTP request to node `id`, retrying after connection errors and 5xx responses. Returns the
+    /// status code and the body.
     fn ask(&self, id: u64, method: &str, path: &str, body: &str) -> (u16, String) {
         let file = self.dir.path().join("body");
         fs::write(&file, body).expect("a file");
@@ -138,7 +143,7 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
         if let Some(found) = look() {
             return Some(found);
         }
-        std::thread::sleep(Duration::from_millis(50)); // pace: between two looks at another process
+        std::thread::sleep(Duration::from_millis(50)); // pace: polls another process
     }
     None
 }
@@ -156,7 +161,8 @@ fn three_processes_outlive_kills_large_writes_and_a_lost_disk() {
         );
     }
 
-    // The log takes the first size and not the second; together these writes go beyond it, and bring checkpoints.
+    // The log accepts a 7 MiB value but not a 9 MiB one. Together, the accepted writes exceed the log's size
+    // and trigger checkpoints.
     cluster.kill(3);
     let large = "x".repeat(7 << 20);
     for _ in 0..11 {
@@ -176,7 +182,7 @@ fn three_processes_outlive_kills_large_writes_and_a_lost_disk() {
     found(&mut cluster, 3);
     cluster.ends(3, "emptied or replaced");
 
-    // The new node knows one address, and gets everything by a snapshot.
+    // The new node knows only one address, and receives all data in a snapshot.
     cluster.start(4, &[2], &[]);
     assert_eq!(cluster.ask(1, "DELETE", "/nodes/3", "").0, 409);
     cluster.ok(1, "PUT", "/members/4", "");
@@ -283,7 +289,7 @@ fn a_node_that_is_not_linked_yet_forgets_nobody() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[], &["--found"]);
     cluster.ok(1, "PUT", "/keys/k", "v");
-    // The higher id waits two seconds before it dials.
+    // Node 2 has no link at first, because the node with the higher ID waits two seconds before it dials.
     cluster.start(2, &[1], &[]);
     assert_eq!(cluster.ask(2, "DELETE", "/nodes/1", "").0, 409);
 }

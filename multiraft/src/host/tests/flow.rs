@@ -1,4 +1,5 @@
-//! Limits, cold entries, and what a program may order by hand, through the handle that it holds.
+//! Tests backpressure, replication of entries that are no longer in memory, and manual checkpoints and
+//! truncation through the `Raft` handle.
 
 use super::*;
 use crate::Options;
@@ -6,7 +7,7 @@ use crate::types::Index;
 
 const GROUP: GroupId = GroupId(1);
 
-/// Three nodes; the first leads, the third is cut off from the others.
+/// A cluster of three nodes in which the first is the leader and the third is partitioned from the others.
 struct Scene {
     network: MemNetwork,
     disks: Vec<MemDisk>,
@@ -14,7 +15,8 @@ struct Scene {
 }
 
 impl Scene {
-    /// With timeouts that a slow machine does not reach: nobody campaigns but by hand.
+    /// Starts the cluster with election timeouts that even a slow machine does not reach, so that elections
+    /// happen only on request.
     fn start(replica: Options) -> Scene {
         let network = MemNetwork::new();
         let disks: Vec<MemDisk> = (0..NODES).map(|_| MemDisk::new(SyncMode::AtOnce)).collect();
@@ -53,11 +55,12 @@ impl Scene {
         self.network.set_cut(NodeId(1), NodeId(2), is_cut);
         self.network.set_cut(NodeId(2), NodeId(1), is_cut);
         if !is_cut {
-            self.hosts[0].intake.unreachable(NodeId(2)); // or it would wait for the election timeout
+            // Make the leader resend now instead of after the election timeout.
+            self.hosts[0].intake.unreachable(NodeId(2));
         }
     }
 
-    /// The leader's handle, once it leads.
+    /// Makes the first node campaign, waits until it is the leader, and returns its handle.
     async fn leader(&self) -> Raft {
         let raft = self.hosts[0].raft(GROUP);
         raft.campaign();
@@ -144,7 +147,7 @@ fn a_leader_without_its_quorum_takes_what_fits_and_refuses_the_rest_at_once() {
         let taken =
             metrics.wait_for(|status| status.as_ref().is_some_and(|status| status.last.index > Index(2)));
         drop(taken.await.expect("the host runs"));
-        // It would wait for ever if it were taken.
+        // If this write were accepted, it would wait forever for a quorum.
         let one = tokio::time::timeout(PATIENCE, raft.write(Tally::add(1))).await;
         assert_eq!(one.expect("refused at once"), overloaded);
         scene.cut_second(false);

@@ -1,9 +1,9 @@
-//! Memberships, reads and metrics through the handle that a program holds.
+//! Tests membership changes, reads and status updates through the `Raft` handle.
 
 use super::*;
 use crate::{ChangeRefused, MemberChange, ReadPolicy, Sending};
 
-/// What a change may be refused for while something else settles.
+/// Returns `true` if a membership change was refused for a transient reason and should be retried.
 fn is_passing(failure: &Failure) -> bool {
     matches!(
         failure,

@@ -1,4 +1,4 @@
-//! What a program's own parts may do in a turn.
+//! Tests what an application's own storage and state machine may do during a worker's turn.
 
 use super::*;
 use crate::Room;
@@ -8,7 +8,7 @@ use crate::types::{Entry, Index, Stamp};
 
 const GROUP: GroupId = GroupId(1);
 
-/// Does something else for every query.
+/// A state machine that wraps `Tally` and calls a closure before every query.
 struct Busy<F>(Tally, F);
 
 impl<F: Fn()> StateMachine for Busy<F> {
@@ -36,7 +36,7 @@ impl<F: Fn()> StateMachine for Busy<F> {
     }
 }
 
-/// Writes when the turn is over, on the worker's thread.
+/// A storage wrapper that syncs the disk on the worker's thread after each turn.
 struct Late<S>(S, MemDisk);
 
 impl<S: RaftStorage> RaftStorage for Late<S> {
@@ -72,7 +72,7 @@ impl<S: RaftStorage> RaftStorage for Late<S> {
     }
 }
 
-/// A node alone, whose state machine does this for every query.
+/// Starts a single-node host whose state machine calls `query` before every query.
 fn lone(runtime: Option<&Handle>, query: impl Fn() + Send + 'static) -> Host {
     let intake = Intake::new(1, InboxLimits::default());
     let link = Arc::new(MemNetwork::new().link(NodeId(1)));

@@ -1,4 +1,4 @@
-//! Starts, writes and reads, and what is refused.
+//! Tests starting nodes, writes and reads, and the rejection of invalid requests.
 
 use super::*;
 use crate::room::{Room, Space};
@@ -74,7 +74,8 @@ async fn a_write_whose_answer_is_lost_is_not_sent_again() {
     let before = cluster.raft(1).read(None).await.unwrap().count;
     (1..=3).for_each(|id| cluster.network.set_cut(NodeId(id), NodeId(4), true));
     let mut lost = 0;
-    // The first node that it asks may only know who leads, and that answer is lost, too.
+    // Try each node in turn. The node that is asked may only redirect to the leader, and that response is
+    // lost too.
     for id in 1..=3 {
         (1..=3).for_each(|to| cluster.network.set_cut(NodeId(4), NodeId(to), to != id));
         lost += u64::from(cluster.raft(4).write(note("once")).await == Err(Error::Unknown));
@@ -116,7 +117,7 @@ async fn what_cannot_be_read_or_kept_is_refused_and_ends_nobody() {
 async fn a_query_sees_time_pass_in_an_idle_group() {
     let cluster = Cluster::founded(3).await;
     let first = cluster.raft(2).read(None).await.unwrap().clock;
-    tokio::time::sleep(Duration::from_millis(20)).await; // pace: the time that is to be seen
+    tokio::time::sleep(Duration::from_millis(20)).await; // pace: lets the clock advance
     let later = cluster
         .raft(2)
         .read_as(None, ReadPolicy::Here)
@@ -171,7 +172,7 @@ fn all_faults_of_the_options_are_told_at_once() {
     assert_eq!(faults.len(), 3, "{faults:?}");
 }
 
-/// The same state in a later version of the program.
+/// The state of `Diary` in a later version of the application, with an additional field.
 #[derive(Serialize, Deserialize)]
 struct Later<T> {
     more: T,

@@ -1,4 +1,4 @@
-//! A group is founded once, whatever becomes of disks.
+//! Tests that a group is bootstrapped only once, even if disks are wiped or replaced by older copies.
 
 use super::*;
 
@@ -40,7 +40,7 @@ async fn lists_that_differ_make_no_second_group() {
 async fn an_emptied_disk_founds_nothing_and_is_told_to_stop() {
     let mut cluster = Cluster::founded(3).await;
     cluster.nodes.clear();
-    // Two that are empty would be a majority.
+    // Wipe two disks, which together would form a majority.
     for id in [2, 3] {
         cluster.disks.remove(&id);
         cluster.start(id);

@@ -1,4 +1,4 @@
-//! Members come and go.
+//! Tests adding, promoting, replacing and removing the members of a group.
 
 use super::*;
 
@@ -12,7 +12,7 @@ async fn a_node_is_learner_voter_learner_and_gone_and_every_step_can_be_repeated
         assert_eq!(cluster.members(1).await, [vec![1, 2, 3], vec![4]]);
     }
     assert_eq!(cluster.words(4).await, ["first"]);
-    says(raft.transfer_leadership(four).await, "no voter");
+    says(raft.transfer_leadership(four).await, "not a voter");
     for _ in 0..2 {
         raft.promote(four).await.unwrap();
         raft.add_learner(four).await.unwrap();
@@ -51,7 +51,7 @@ async fn a_group_of_one_grows_by_joins_and_keeps_its_last_voter() {
     says(cluster.raft(1).remove(NodeId(1)).await, "voter");
     says(
         cluster.raft(1).with_timeout(BRIEFLY).add_voter(NodeId(2)).await,
-        "never called",
+        "never connected",
     );
     (2..=3).for_each(|id| cluster.start(id));
     says(
@@ -76,7 +76,7 @@ async fn a_dead_node_is_replaced_and_forgotten_and_stops_if_it_comes_back() {
     says(cluster.nodes[&4].forget(NodeId(33)).await, "not known");
     says(
         cluster.raft(4).replace(NodeId(33), NodeId(4)).await,
-        "n33 is no member",
+        "n33 is not a member",
     );
     for _ in 0..2 {
         cluster.raft(4).replace(NodeId(3), NodeId(4)).await.unwrap();
@@ -92,7 +92,8 @@ async fn a_dead_node_is_replaced_and_forgotten_and_stops_if_it_comes_back() {
     );
 }
 
-/// Replaces node 3 while it is down, and then all the members that it knew. The group ends up on node 4.
+/// Removes node 3 while it is down, and then replaces all members that it knew. Returns a cluster in which
+/// the group runs only on node 4.
 async fn left_behind(is_learner: bool) -> Cluster {
     let mut cluster = Cluster::founded(4).await;
     if is_learner {

@@ -1,4 +1,6 @@
-//! Three workers on one thread. Nothing turns, arrives or becomes durable until it is told to.
+//! A simulated cluster of three workers on one thread.
+//!
+//! Turns, message deliveries and disk syncs happen only when the simulation requests them.
 
 use super::node::Node;
 use super::referee::{Referee, Watched};
@@ -19,11 +21,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 pub(super) const NODES: usize = 3;
 const MILLISECOND: u64 = 1_000_000;
-/// Time passes in steps of so many milliseconds; a group without faults gets so many steps, a minute, to do something.
+/// The step by which simulated time advances, in milliseconds. A group without faults must make progress
+/// within `PATIENCE` steps, which is one minute.
 const TICK: u64 = 50;
 const PATIENCE: usize = 1200;
 
-/// Nanoseconds since the seed began.
+/// The simulated clock, in nanoseconds since the start of the current seed.
 struct Time(u64);
 
 impl Clock for Time {
@@ -46,7 +49,7 @@ impl AnswerSink for Clerk {
 
 pub(super) struct Cluster<'a, M> {
     pub(super) dice: Dice,
-    /// The node that nothing reaches and nothing leaves.
+    /// The node that is partitioned from all others, if any.
     pub(super) cut_off: Option<usize>,
     program: &'a Program<'a, Adapter<M>>,
     referee: &'a RefCell<Referee<'a, M>>,
@@ -54,11 +57,11 @@ pub(super) struct Cluster<'a, M> {
     time: Time,
     clerk: Arc<Clerk>,
     outcomes: Receiver<(u64, Outcome)>,
-    /// That of the last command.
+    /// The number of the last proposed command.
     number: u64,
-    /// Those without an outcome, by their numbers.
+    /// The proposed commands that have no outcome yet, by number.
     commands: BTreeMap<u64, Bytes>,
-    /// Commands and their answers.
+    /// The acknowledged commands with their answers.
     pub(super) acknowledged: Vec<(Bytes, Bytes)>,
 }
 
@@ -112,7 +115,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
             seed: self.dice.below(u64::MAX),
             ..WorkerOptions::default()
         };
-        // Little log is kept for who is away: snapshots are common.
+        // Keep little log for lagging members, so that snapshots are frequent.
         options.replica.kept_bytes_max = 500 * self.dice.below(2);
         Node::start(disk, machine, options, self.time.now())
     }
@@ -121,7 +124,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
         &self.nodes[node].disk
     }
 
-    /// It starts again at once, with what was durable.
+    /// Crashes `node` and immediately restarts it from its durable state.
     pub(super) fn crash(&mut self, node: usize) {
         self.referee.borrow_mut().counts.crashes += 1;
         self.disk(node).crash();
@@ -142,7 +145,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
         for outgoing in self.nodes[node].frames.try_iter() {
             let (from, to) = (id(node), outgoing.to.0 as usize - 1);
             if self.is_linked(node, to) {
-                // Nobody rests, joins or leaves: only messages matter.
+                // Deliver only Raft messages, because the simulation has no quiescence or membership changes.
                 let messages = wire::decode(&outgoing.frame.to_bytes())
                     .expect("a worker's frame")
                     .messages;
@@ -155,7 +158,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
         self.nodes[node].frames.try_iter().for_each(drop);
     }
 
-    /// All that needs no time happens, except checkpoints and snapshots.
+    /// Runs syncs, deliveries and turns until no work is left, without advancing time by a tick. It does not
+    /// commit checkpoints or transfer snapshots.
     pub(super) fn settle(&mut self) {
         for _ in 0..10_000 {
             for node in 0..NODES {
@@ -171,7 +175,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
             }
             busy.into_iter().for_each(|node| self.turn(node));
         }
-        panic!("the workers never come to rest: a fault of the library");
+        panic!("the workers never become idle: this is a bug in multiraft");
     }
 
     pub(super) fn pass(&mut self, milliseconds: u64) {
@@ -181,7 +185,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
         }
     }
 
-    /// The oldest snapshot that the node wants to send, if there is one. Unless `is_whole`, its stream breaks.
+    /// Transfers the oldest snapshot that `node` is waiting to send, if there is one. If `is_whole` is
+    /// `false`, the stream breaks before it completes.
     pub(super) fn carry_snapshot(&mut self, node: usize, is_whole: bool) {
         let Ok(Bulk {
             to,
@@ -225,7 +230,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
     }
 
     pub(super) fn checkpoint_and_truncate(&mut self, node: usize) {
-        // The first may have been frozen long ago.
+        // Take two checkpoints, because the first may have been frozen long ago.
         for _ in 0..2 {
             self.disk(node).want_checkpoint();
             self.turn(node);
@@ -246,7 +251,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
             .expect("every node has a replica")
     }
 
-    /// The next command, to a node that takes itself for the leader, or else to any.
+    /// Proposes the next command to a node that considers itself the leader, or to a random node if there is
+    /// none.
     pub(super) fn propose(&mut self) {
         let first = self.dice.node();
         let leads = |node: &usize| {
@@ -294,7 +300,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
         );
     }
 
-    /// The faults end: the group takes a command, and every replica applies all that is committed.
+    /// Heals the partition, commits a command, and waits until every replica has applied all committed
+    /// entries.
     pub(super) fn recover(&mut self) {
         self.cut_off = None;
         self.commit();
@@ -310,7 +317,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
         );
     }
 
-    /// A moment in which disks and streams do what they are asked to.
+    /// Advances time by one `TICK`, then commits pending checkpoints and transfers pending snapshots without
+    /// faults.
     fn tick(&mut self) {
         self.pass(TICK);
         for node in 0..NODES {

@@ -1,5 +1,7 @@
-//! A simulator for a program's [`Machine`]. This file draws the faults, `cluster.rs` has the nodes that suffer them, and `referee.rs`
-//! compares each with a machine that suffers none.
+//! A deterministic simulator that tests an application's [`Machine`] under faults.
+//!
+//! This file chooses the faults at random, and `cluster.rs` runs the nodes that they affect. `referee.rs`
+//! compares each replica with a reference machine that runs without faults.
 
 mod cluster;
 mod node;
@@ -16,39 +18,50 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const GROUP: GroupId = GroupId(1);
-/// Random events in a seed.
+/// The number of random events for each seed.
 const STEPS: usize = 400;
 
-/// Runs a [`Machine`] on three real workers, on this thread and in simulated time, through crashes, cut links, lost frames, checkpoints,
-/// cut logs and snapshots. The seed decides everything, so a failure comes again, unless the machine itself is not deterministic.
+/// A deterministic fault simulation for a [`Machine`].
 ///
-/// After every entry, restart and snapshot, a replica's answer and what the queries find must be those of one undisturbed machine. They
-/// are compared encoded, so a `HashMap` in them counts as a difference.
+/// It runs the machine on three real workers, on the current thread and in simulated time. It injects
+/// crashes, partitions, lost frames, checkpoints, log truncation and snapshots. The seed determines all
+/// events, so a failure is reproducible unless the machine itself is not deterministic.
+///
+/// After every entry, restart and snapshot, each replica's answer and query results must equal those of a
+/// reference machine that runs without faults. They are compared in encoded form, so the iteration order of a
+/// `HashMap` in them counts as a difference.
 pub struct Simulation<M> {
     program: Program<'static, Adapter<M>>,
 }
 
-/// What a [`Simulation`] saw, in all seeds together.
+/// Statistics of a [`Simulation`] run, summed over all seeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Seeds that were run.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// Commands that were answered.
+    /// The number of commands that were acknowledged.
     pub acknowledged: u64,
-    /// Times that a replica was compared with the undisturbed machine.
+    /// The number of times that a replica was compared with the reference machine.
     pub compared: u64,
-    /// Crashes of a node.
+    /// The number of node crashes.
     pub crashes: u64,
-    /// Restarts that loaded a saved state.
+    /// The number of restarts that loaded a saved state.
     pub restarts_from_checkpoint: u64,
-    /// Snapshots that took the place of a replica's state.
+    /// The number of snapshots that replaced a replica's state.
     pub snapshots_installed: u64,
 }
 
 impl<M: Machine> Simulation<M> {
-    /// `machine` is as for [`Builder::new`](crate::node::Builder::new). `command` makes a command of a number; the numbers of a seed rise
-    /// by random steps, to a few thousand. The `queries` together should show the whole state.
+    /// Creates a simulation. `machine` creates the initial state, as for
+    /// [`Builder::new`](crate::node::Builder::new).
+    ///
+    /// `command` returns the command for a number. Within one seed, the numbers increase by random steps up
+    /// to a few thousand. The `queries` together should reveal the whole state.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a query cannot be encoded.
     pub fn new(
         machine: impl Fn(GroupId) -> M + Send + Sync + 'static,
         command: impl Fn(u64) -> M::Command + 'static,
@@ -59,12 +72,18 @@ impl<M: Machine> Simulation<M> {
         }
     }
 
-    /// Runs each seed.
+    /// Runs the simulation once for each seed, and returns the combined statistics.
     ///
     /// # Panics
     ///
-    /// With the seed and the likely cause: if a replica differs, the machine panics or cannot be saved and loaded, an acknowledged command
-    /// is not in the log, or the group does not recover when the faults end. Also if no state was restored, or no snapshot installed.
+    /// Panics with the seed and the likely cause in these cases:
+    ///
+    /// * A replica differs from the reference machine.
+    /// * The machine panics, or cannot be saved and loaded.
+    /// * An acknowledged command is missing from the log.
+    /// * The group does not recover after the faults stop.
+    ///
+    /// It also panics if the whole run restored no checkpoint or installed no snapshot.
     #[track_caller]
     pub fn run(&self, seeds: impl IntoIterator<Item = u64>) -> Counts {
         let mut counts = Counts::default();
@@ -115,7 +134,7 @@ fn step<M: Machine>(cluster: &mut Cluster<'_, M>) {
         53..63 => drop(cluster.disk(node).sync_one()),
         63..73 => cluster.pass(200),
         73..80 => cluster.settle(),
-        // A crash may come between the two.
+        // Starting and committing a checkpoint are separate events, so that a crash can happen between them.
         80..85 => drop(cluster.disk(node).want_checkpoint()),
         85..90 => drop(cluster.disk(node).commit_checkpoint()),
         90..94 => cluster.carry_snapshot(node, true),
@@ -126,7 +145,8 @@ fn step<M: Machine>(cluster: &mut Cluster<'_, M>) {
     }
 }
 
-/// Whatever chance brought, each seed has a snapshot.
+/// Forces a snapshot transfer by partitioning one node while the others truncate their logs. Every seed thus
+/// tests a snapshot, regardless of its random events.
 fn leave_one_behind<M: Machine>(cluster: &mut Cluster<'_, M>) {
     let behind = cluster.dice.node();
     cluster.cut_off = Some(behind);
@@ -137,7 +157,7 @@ fn leave_one_behind<M: Machine>(cluster: &mut Cluster<'_, M>) {
     cluster.recover();
 }
 
-/// And each node loads a checkpoint, applies what came after it, and goes on.
+/// Restarts each node in turn, so that it must load a checkpoint, apply the later entries and continue.
 fn restart_each<M: Machine>(cluster: &mut Cluster<'_, M>) {
     for node in 0..NODES {
         cluster.checkpoint_and_truncate(node);
@@ -147,7 +167,7 @@ fn restart_each<M: Machine>(cluster: &mut Cluster<'_, M>) {
     }
 }
 
-/// SplitMix64: neighbouring seeds have nothing in common.
+/// A SplitMix64 random number generator, which gives unrelated sequences for neighbouring seeds.
 struct Dice(u64);
 
 impl Dice {

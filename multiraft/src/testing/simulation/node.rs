@@ -1,4 +1,4 @@
-//! A simulated node: a worker on a disk in memory, and queues of what it has sent.
+//! A simulated node, which consists of a worker, an in-memory disk and queues of outgoing messages.
 
 use super::referee::Watched;
 use crate::node::Machine;
@@ -10,7 +10,7 @@ use crate::{
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// One life of a node.
+/// One process of a simulated node, from its start until it crashes.
 pub(super) struct Node<'a, M> {
     pub(super) disk: MemDisk,
     pub(super) worker: Worker<MemStorage, Wire, Watched<'a, M>>,
@@ -50,7 +50,8 @@ impl<'a, M: Machine> Node<'a, M> {
     }
 }
 
-/// Takes what a node sends, and what its disk reports.
+/// The network and completion sink of a simulated node. It queues outgoing messages and passes disk
+/// completions to the node's inbox.
 #[derive(Clone)]
 pub(super) struct Wire {
     frames: Sender<Outgoing>,

@@ -1,4 +1,7 @@
-//! One undisturbed machine applies the committed log, and every replica is compared with it at every index.
+//! Checks the replicas of a simulation against a reference machine.
+//!
+//! The reference machine applies the committed log without faults, and every replica is compared with it at
+//! every index.
 
 use super::{Counts, GROUP};
 use crate::machine::{Queried, StateMachine};
@@ -10,7 +13,9 @@ use crate::types::{Entry, EntryId, GroupId, Index, NodeId, Payload, Stamp};
 use bytes::Bytes;
 use std::cell::RefCell;
 
-/// So often the log is applied anew before a difference is blamed on `save` and `load`: two orders of a `HashMap` may agree by chance.
+/// The number of times that the log is replayed to rule out non-determinism before a difference is blamed on
+/// `save` and `load`. One replay is not enough, because two iteration orders of a `HashMap` can agree by
+/// chance.
 const REPLAYS: usize = 32;
 
 const NOT_DETERMINISTIC: &str = "The machine is not deterministic: the same commands give different results. Look for the order of a \
@@ -21,7 +26,7 @@ const NOT_SAVED: &str = "Some state does not survive `save` and `load`. Look for
 pub(super) struct Referee<'a, M> {
     program: &'a Program<'a, Adapter<M>>,
     undisturbed: Adapter<M>,
-    /// Each committed entry, the answer to it, and what the queries found after it.
+    /// Each committed entry, with the reference machine's answer and its query results after that entry.
     log: Vec<(Entry, Bytes, Vec<Queried>)>,
     pub(super) counts: Counts,
 }
@@ -40,7 +45,7 @@ impl<'a, M: Machine> Referee<'a, M> {
         Index(self.log.len() as u64)
     }
 
-    /// Each of these commands has an entry of its own, with this answer.
+    /// Asserts that each acknowledged command has its own log entry with the same answer.
     pub(super) fn find_in_log(&mut self, acknowledged: &[(Bytes, Bytes)]) {
         let mut unclaimed: Vec<_> = self.log.iter().collect();
         for (command, answer) in acknowledged {
@@ -49,7 +54,7 @@ impl<'a, M: Machine> Referee<'a, M> {
             });
             let missing = || {
                 panic!(
-                    "{} was acknowledged and is not in the log: a fault of the library",
+                    "{} was acknowledged and is not in the log: this is a bug in multiraft",
                     shown(command)
                 )
             };
@@ -58,7 +63,7 @@ impl<'a, M: Machine> Referee<'a, M> {
         }
     }
 
-    /// The right answer to an entry that a replica is about to apply.
+    /// Returns the reference machine's answer to `entry`, which a replica is about to apply.
     fn answer_to(&mut self, entry: &Entry) -> Bytes {
         if entry.id.index == self.committed().next() {
             let answer = apply(&mut self.undisturbed, entry);
@@ -68,7 +73,7 @@ impl<'a, M: Machine> Referee<'a, M> {
         let (logged, answer, _) = &self.log[entry.id.index.0 as usize - 1];
         assert!(
             logged == entry,
-            "replicas apply different entries at {}: a fault of the library",
+            "replicas apply different entries at {}: this is a bug in multiraft",
             entry.id.index
         );
         answer.clone()
@@ -84,11 +89,11 @@ impl<'a, M: Machine> Referee<'a, M> {
     }
 }
 
-/// A replica's machine, which shows the referee all that it does.
+/// A wrapper around a replica's machine that compares all its answers and states with the reference machine.
 pub(super) struct Watched<'a, M> {
     pub(super) machine: Adapter<M>,
     pub(super) node: NodeId,
-    /// What its state was last loaded from.
+    /// The source from which the state was last loaded (a checkpoint or a snapshot), for failure messages.
     pub(super) loaded: Option<&'static str>,
     pub(super) referee: &'a RefCell<Referee<'a, M>>,
 }
@@ -113,7 +118,7 @@ impl<M: Machine> Watched<'_, M> {
             true => NOT_SAVED,
             false => NOT_DETERMINISTIC,
         };
-        // What both begin with would only hide the difference.
+        // Skip most of the common prefix, so that the message shows the difference.
         let same = own
             .iter()
             .zip(right)
@@ -189,7 +194,7 @@ fn apply(machine: &mut impl StateMachine, entry: &Entry) -> Bytes {
     answers.remove(0)
 }
 
-/// At the group's own clock, so that no query waits for it.
+/// Evaluates `queries` at the group's own clock, so that none of them needs the clock to advance.
 fn look(machine: &mut impl StateMachine, queries: &[Bytes]) -> Vec<Queried> {
     let clock = machine.clock(GROUP);
     queries

@@ -1,4 +1,5 @@
-//! The simulation passes a sound machine, and names the cause of each seeded bug.
+//! Tests that the simulation accepts a correct machine, and reports the cause of each deliberately injected
+//! bug.
 
 use super::*;
 use crate::node::{Cause, Context, decode, encode};
@@ -24,9 +25,9 @@ enum Bug {
 struct Buggy {
     bug: Bug,
     sum: u64,
-    /// Only queries show it.
+    /// The last two commands. They appear only in query results.
     recent: Vec<u64>,
-    /// Only answers show it.
+    /// The number of applied commands. It appears only in answers.
     #[serde(skip)]
     commands: u64,
 }
@@ -46,7 +47,8 @@ impl Machine for Buggy {
         self.recent.truncate(2);
         match self.bug {
             Bug::SkipsAField => self.commands,
-            // Late, when replicas have loaded states: the cause must not be sought there.
+            // Trigger this bug late, after replicas have loaded states, to check that the simulation does not
+            // blame `load`.
             Bug::FollowsAHashMap if number > 600 => {
                 let set: std::collections::HashSet<_> = self.recent.iter().collect();
                 set.into_iter().next().map_or(0, |first| *first)
@@ -139,7 +141,7 @@ fn a_run_that_saw_nothing_fails() {
     assert!(failure(|| with(Bug::None).run([])).contains("proves nothing"));
 }
 
-/// What a check says of a sound machine's cluster to which this is done.
+/// Runs `mishap` on a cluster with a correct machine, and returns the message with which it panics.
 fn failure_of(mishap: impl FnOnce(&mut Cluster<'_, Buggy>, &RefCell<Referee<'_, Buggy>>)) -> String {
     let program = with(Bug::None).program;
     let referee = RefCell::new(Referee::new(&program, Counts::default()));

@@ -1,4 +1,5 @@
-//! The suites pass the disk in memory, and catch machines whose state is not where checkpoints and snapshots look for it.
+//! Tests that the durability suites accept the in-memory disk, and detect machines whose state is missing
+//! from checkpoints or snapshots.
 
 use super::failure;
 use crate::node::{Cause, Context, Machine};
@@ -14,12 +15,12 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq)]
 enum Bug {
     None,
-    /// It freezes the rows, and has never put anything there.
+    /// The machine freezes its rows, but never writes its state to them.
     InMemoryOnly,
     IgnoresSnapshots,
 }
 
-/// A sum and a clock for each group, written against the low-level trait.
+/// A machine that keeps a sum and a clock for each group, and implements `StateMachine` directly.
 struct Counter {
     bug: Bug,
     rows: Box<dyn Rows>,
@@ -155,7 +156,7 @@ fn queries_that_show_nothing_are_refused() {
     survival_suite(MemDisk::default, |_| Ledger::new(true), |number| number, []);
 }
 
-/// Rows that delete nothing.
+/// A faulty `Rows` wrapper that ignores deletions.
 struct Hoard(Box<dyn Rows>);
 
 impl Rows for Hoard {
