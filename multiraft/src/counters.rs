@@ -1,71 +1,76 @@
-//! What a worker counts and times: plain numbers that the host exports as it likes. No metrics crate, no histograms.
+//! The statistics of a worker. They are plain numbers, so the host can export them in any way and the crate
+//! needs no metrics library.
 
 use crate::room::Refusals;
 use raft_core::Ignored;
 use std::collections::BTreeMap;
 
-/// Everything since the worker started.
+/// The statistics of one worker. All fields except `resting` are totals since the worker started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Counters {
-    /// Turns taken.
+    /// The number of turns.
     pub turns: u64,
-    /// Groups that had work, summed over the turns.
+    /// The number of groups that had work, summed over all turns.
     pub touched: u64,
-    /// Groups that rest now: nothing is pending, and nobody speaks.
+    /// The number of groups that are currently quiescent, which means that they have nothing pending and send
+    /// no heartbeats.
     pub resting: u64,
-    /// Raft messages stepped.
+    /// The number of Raft messages received.
     pub messages_in: u64,
-    /// Notices taken.
+    /// The number of notices about replica creation and removal that were received.
     pub notices_in: u64,
-    /// Replicas made because a member said so.
+    /// The number of replicas that were created because a member on another node announced them.
     pub created: u64,
-    /// Such that were not made: the state machine said no, or there was no room.
+    /// The number of announced replicas that were not created, because the state machine refused or the node
+    /// lacked capacity.
     pub creations_refused: u64,
-    /// Replicas that ended here.
+    /// The number of replicas that were destroyed on this worker.
     pub removed: u64,
-    /// Replicas of other nodes that left a group and were heard to be gone.
+    /// The number of removed replicas on other nodes whose destruction was confirmed.
     pub removals_confirmed: u64,
-    /// Raft messages folded into frames.
+    /// The number of Raft messages that replicas produced for sending.
     pub messages_out: u64,
-    /// Messages for groups that do not live here.
+    /// The number of messages for groups that this worker does not run.
     pub unknown_group: u64,
-    /// Messages that another node than the sender's replica lives on has sent, or for another replica.
+    /// The number of messages that came from a node that does not host their sender, or that were addressed
+    /// to another replica of the group.
     pub misaddressed: u64,
-    /// Messages to replicas that the membership no longer names.
+    /// The number of outgoing messages that were dropped because the node of their receiver is unknown.
     pub unroutable: u64,
-    /// Messages without effect, by reason.
+    /// The number of messages that replicas ignored, by reason.
     pub ignored: BTreeMap<Ignored, u64>,
-    /// Completions for an earlier life of a replica.
+    /// The number of completions that were addressed to a replica instance that had been destroyed.
     pub stale_completions: u64,
-    /// Log batches submitted.
+    /// The number of log batches that were submitted to the store.
     pub batches: u64,
-    /// Entries in them.
+    /// The number of log entries that were submitted to the store.
     pub entries: u64,
-    /// Proposals taken by a replica.
+    /// The number of proposals that replicas accepted.
     pub proposed: u64,
-    /// Entries applied.
+    /// The number of entries that were applied.
     pub applied: u64,
-    /// Reads evaluated.
+    /// The number of reads that were evaluated and answered.
     pub reads: u64,
-    /// Requests refused because too much was waiting or the store was full.
+    /// The number of requests that were refused because too many were pending or the store was full.
     pub overloaded: u64,
-    /// What was refused for want of room, by reason.
+    /// The number of proposals and appends that were refused for lack of capacity, by reason.
     pub refusals: Refusals,
-    /// Proposals whose outcome is not known.
+    /// The number of proposals that were answered with an unknown outcome.
     pub unknown: u64,
-    /// Times a replica here began to lead.
+    /// The number of times that a local replica became leader.
     pub elected: u64,
-    /// Snapshots that replicas here ordered for peers: the log those need is truncated away.
+    /// The number of snapshots that local replicas requested for peers that need entries that have been
+    /// truncated.
     pub snapshots_wanted: u64,
-    /// Snapshots that peers have taken.
+    /// The number of snapshots that peers accepted.
     pub snapshots_sent: u64,
-    /// Streams of snapshots that ended otherwise: refused, lost, given up.
+    /// The number of outgoing snapshot streams that were rejected, lost or cancelled.
     pub snapshots_failed: u64,
-    /// Snapshots that took the place of a group's state here.
+    /// The number of snapshots that replaced the state of a local replica.
     pub snapshots_installed: u64,
-    /// Snapshots that were not wanted here.
+    /// The number of incoming snapshots that this worker rejected.
     pub snapshots_declined: u64,
-    /// Signs that a member of a group forgot what it had promised.
+    /// The number of times that a member was found to have lost state that it had promised to keep.
     pub lapses: u64,
 }

@@ -1,4 +1,5 @@
-//! The closed list of everything that can happen to a worker. `inbox.rs` collects it.
+//! The complete list of events that a worker handles. They reach the worker through its
+//! [`Inbox`](crate::Inbox).
 
 use crate::snapshot::SnapshotEvent;
 use crate::storage::{Birth, Completion};
@@ -8,117 +9,122 @@ use bytes::Bytes;
 use raft_core::{MemberChange, ReadPolicy};
 use std::time::Duration;
 
-/// Something that has already happened.
+/// An input to a worker's turn.
 #[derive(Debug)]
 pub enum Event {
-    /// Storage reports.
+    /// A completion that the storage reported.
     Storage(Completion),
-    /// A peer node's frame, decoded; only messages for this worker's groups.
+    /// The Raft messages for this worker's groups from one decoded frame.
     Messages {
-        /// The node it came from, as the transport authenticated it.
+        /// The sending node, as authenticated by the transport.
         from: NodeId,
-        /// What it carried.
+        /// The messages, each with its group.
         messages: Vec<GroupMessage>,
     },
-    /// What the same frame says beside messages: push it before them.
+    /// The notices for this worker's groups from one decoded frame. Push this event before the frame's
+    /// `Messages`.
     Notices {
-        /// The node it came from, as the transport authenticated it.
+        /// The sending node, as authenticated by the transport.
         from: NodeId,
-        /// Those about this worker's groups.
+        /// The notices that concern this worker's groups.
         notices: Vec<Notice>,
     },
-    /// A peer node says that it is short of disk space.
+    /// A peer node reported that it is short of disk space.
     Short(NodeId),
-    /// Frames of entries to this node were lost before they left.
+    /// Frames with entries for this node were dropped before they were sent.
     Unreachable(NodeId),
-    /// Something happened to a snapshot.
+    /// A snapshot was offered or has arrived, or an outgoing snapshot stream has completed.
     Snapshot(Box<SnapshotEvent>),
-    /// A read of one group.
+    /// A request to read from one group.
     Read {
-        /// The group.
+        /// The group to read from.
         group: GroupId,
-        /// For `StateMachine::query`.
+        /// The query, which is passed to `StateMachine::query`.
         query: Bytes,
-        /// Where it may be answered, and how old the answer may be.
+        /// The policy that decides which replica may answer, and how stale the answer may be.
         policy: ReadPolicy,
-        /// Where the answer goes.
+        /// The ticket that receives the outcome.
         ticket: Ticket,
     },
-    /// A proposal to one group.
+    /// A request to append a command to the log of one group.
     Propose {
-        /// The group.
+        /// The group that receives the proposal.
         group: GroupId,
-        /// For `StateMachine::apply`.
+        /// The command, which is passed to `StateMachine::apply` once it is committed.
         payload: Bytes,
-        /// Where the answer goes.
+        /// The ticket that receives the outcome.
         ticket: Ticket,
     },
-    /// An order from the host.
+    /// A command from the host.
     Control(Control),
 }
 
-// Proposals come by the thousand, and each is moved from queue to queue.
+// Events must stay small, because proposals arrive by the thousand and each is moved from queue to queue.
 const _: () = assert!(size_of::<Event>() <= 88, "a rare event makes all events large");
 
-/// Orders from the host.
+/// A command from the host to a worker.
 #[derive(Debug)]
 pub enum Control {
-    /// A replica begins to exist, unless it does or did. Boxed, as snapshots' events are: they are rare, and every event would be as large.
+    /// Creates a replica, unless it exists or has existed. The payload is boxed so that this rare event does
+    /// not make all events larger.
     Create(Box<Birth>),
-    /// The replica of this group ends here if its id is lower, and none with a lower id comes to live here again. Nothing happens
-    /// while a split is making the replica, or a child of this group needs it.
+    /// Destroys the local replica of a group if its ID is below `lowest`, and prevents any replica with a
+    /// lower ID from being created here. Has no effect while a split is creating the replica, or while a
+    /// child of the group needs its log.
     Remove {
-        /// The group.
+        /// The group whose replica is destroyed.
         group: GroupId,
-        /// The lowest id that may still live here. `u64::MAX`: the group is over, and its other replicas need not hear of it.
+        /// The lowest replica ID that this node may still host. `u64::MAX` means that the whole group is
+        /// deleted, so its other replicas need not be notified.
         lowest: ReplicaId,
     },
-    /// The state of the replica here cannot be trusted: it does nothing any more, and its node keeps its disk space until it is
-    /// removed from the group.
+    /// Quarantines the local replica of a group because its state cannot be trusted. The replica stops all
+    /// activity, and keeps its disk space until it is removed from the group.
     Bar(GroupId),
-    /// Campaign now.
+    /// Makes the local replica of a group start an election at once.
     Campaign(GroupId),
-    /// Hand leadership over.
+    /// Transfers the leadership of a group to another voter.
     Transfer {
-        /// The group.
+        /// The group whose leadership is transferred.
         group: GroupId,
-        /// To whom.
+        /// The replica that should become leader.
         target: ReplicaId,
-        /// Answered when the order was taken or refused.
+        /// The ticket that is answered as soon as the transfer has been started or refused.
         ticket: Ticket,
     },
-    /// Change the membership.
+    /// Changes the membership of a group.
     Change {
-        /// The group.
+        /// The group whose membership changes.
         group: GroupId,
-        /// What becomes of which replica, all at once.
+        /// The changes to individual replicas, which take effect together.
         changes: Vec<MemberChange>,
-        /// Answered when the change is complete and applied here, or refused; `Unknown` when leadership was lost
-        /// before.
+        /// The ticket that is answered when the change is refused, or is complete and applied here. The
+        /// outcome is `Unknown` if leadership is lost before that.
         ticket: Ticket,
     },
-    /// Wait this much longer than others before campaigning.
+    /// Makes the local replica of a group wait longer than the others before it starts an election.
     Delay {
-        /// The group.
+        /// The group whose elections are delayed.
         group: GroupId,
-        /// See `Options::campaign_delay`.
+        /// The additional time to wait. See `Options::campaign_delay`.
         delay: Duration,
     },
-    /// Write a checkpoint soon, whatever the store's limits say.
+    /// Requests a checkpoint soon, even if the store's own limits do not call for one.
     Checkpoint {
-        /// The group.
+        /// The group whose state the checkpoint must contain.
         group: GroupId,
-        /// Answered when a checkpoint holds all that the group has applied by now; with its position, eight bytes
-        /// little-endian.
+        /// The ticket that is answered when a checkpoint contains everything that the group had applied at
+        /// the time of the request. The answer is the checkpointed index as eight little-endian bytes.
         ticket: Ticket,
     },
-    /// Let go of the group's log up to here, even where a member needs it.
+    /// Truncates a group's log up to an index, even if a member still needs those entries.
     Truncate {
-        /// The group.
+        /// The group whose log is truncated.
         group: GroupId,
-        /// The last index; what no checkpoint holds stays until one does.
+        /// The last index to discard. Entries are kept until a checkpoint covers them.
         index: Index,
     },
-    /// Answer every waiter `Refused(Stopping)` or `Unknown` and take nothing more.
+    /// Stops the worker. It answers every pending request with `Refused(Stopping)` or `Unknown`, and accepts
+    /// no more.
     Stop,
 }

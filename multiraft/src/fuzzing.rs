@@ -1,5 +1,5 @@
-//! The decoder of this crate as a function of bytes. It says whether it took the bytes for what they should be, and
-//! panics when a promise is broken. For fuzzers, and for the tests that replay what they found.
+//! Entry points for fuzzing the frame decoder, and for the tests that replay the inputs that fuzzers have
+//! found.
 
 use crate::neighbours::Beat;
 use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Stamp, Term};
@@ -8,7 +8,11 @@ use bytes::Bytes;
 use raft_core::{AppendOutcome, Envelope, Message, Round};
 use std::time::Duration;
 
-/// A frame between nodes.
+/// Decodes `data` as a frame between nodes, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if a valid frame changes when it is encoded and decoded again, which is a bug in the codec.
 pub fn frame(data: &[u8]) -> bool {
     let Ok(contents) = decode(&Bytes::copy_from_slice(data)) else {
         return false;
@@ -50,7 +54,8 @@ fn seed(notices: &[Notice], messages: &[GroupMessage], is_short: bool) -> Vec<u8
     encode(&contents).to_vec()
 }
 
-/// Frames: one of each message and notice, one of all, one of a node that is short of disk space, and beats.
+/// Returns seed inputs for [`frame`]: one frame for each kind of message and notice, one with all of them,
+/// one from a node that is short of disk space, and two node heartbeats.
 pub fn frame_seeds() -> Vec<Vec<u8>> {
     let messages: Vec<GroupMessage> = messages().into_iter().map(addressed).collect();
     let notices: Vec<Notice> = sayings().into_iter().map(notice).collect();

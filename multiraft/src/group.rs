@@ -1,4 +1,5 @@
-//! One replica of this node, with its members (`members`) and everyone who waits for it (`waiters`).
+//! The state that a worker keeps for each group: the local replica, its view of the members (`members`) and
+//! its pending requests (`waiters`).
 
 mod campaigns;
 mod loads;
@@ -21,38 +22,42 @@ use bytes::Bytes;
 use raft_core::{LeadershipChange, MemberChange, ReadId, Refused, Replica};
 use std::time::Duration;
 
-/// A group of this worker.
+/// The local replica of one Raft group, with everything that the worker tracks about it.
 #[derive(Debug)]
 pub(crate) struct Group {
-    /// To tell it something, others must come to this group: see `enter`.
+    /// The Raft replica. The worker gets mutable access only through `enter`, so that it cannot forget to
+    /// collect the replica's output.
     replica: Replica,
     pub(crate) id: ReplicaId,
     pub(crate) life: Life,
-    /// The last entry the state reflects.
+    /// The last entry that was applied to the state machine.
     pub(crate) applied: EntryId,
-    /// As of `applied`.
+    /// The group's members as of the last applied entry.
     pub(crate) members: Members,
     pub(crate) waiters: Waiters,
-    /// The deadline it is armed for in the worker's timers.
+    /// The deadline for which the group is armed in the worker's timers.
     pub(crate) armed: Option<Instant>,
     visit: Visit,
-    /// A log write or an applied entry since the last row.
+    /// Whether the group has written to its log or applied an entry since its last checkpoint row.
     pub(crate) dirty: bool,
-    /// It has no state, and heard something last then.
+    /// For a replica that waits for its first snapshot, the time of the last message that it received. `None`
+    /// once it has a state.
     pub(crate) uninitialized: Option<Instant>,
-    /// It was split off a group that is led here, and has no leader yet.
+    /// The schedule of repeated campaigns, while the group has no leader after it was split off a group that
+    /// this node leads.
     pub(crate) campaigns: Option<ChildCampaigns>,
-    /// Its own removal is applied.
+    /// Whether the replica's removal from the group is known to be applied.
     pub(crate) is_removed: bool,
-    /// When it next asks other nodes whether it was removed. `None` while it has a leader.
+    /// The time at which the replica next asks other nodes whether it was removed. Reset to `None` when it
+    /// learns of a leader.
     removal_check_at: Option<Instant>,
-    /// A snapshot that takes log and state's place, until that is durable.
+    /// The snapshot that is replacing the log and the state, until the installation is durable.
     pub(crate) installing: Option<Box<Installing>>,
-    /// The loads from the disk that its entries need.
+    /// The disk loads that the group's committed entries need.
     pub(crate) loads: GroupLoads,
 }
 
-/// A snapshot whose install is decided and not durable.
+/// A snapshot that the replica has accepted and whose installation is not durable yet.
 #[derive(Debug)]
 pub(crate) struct Installing {
     pub(crate) staging: StagingId,
@@ -60,12 +65,12 @@ pub(crate) struct Installing {
     pub(crate) reply: Reply,
 }
 
-/// The worker's visits to a group.
+/// The worker's bookkeeping for a visit to a group, which lasts from `Group::enter` to `Group::leave`.
 #[derive(Debug, Default)]
 struct Visit {
-    /// It is in the worker's list of groups with work.
+    /// Whether the group is in the worker's list of groups with work.
     is_on: bool,
-    /// It rested when the last one ended.
+    /// Whether the group was quiescent at the end of the last visit.
     rests: bool,
 }
 
@@ -96,51 +101,54 @@ impl Group {
         }
     }
 
-    /// The replica, for questions.
+    /// Returns the replica for read-only access.
     pub(crate) fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// The worker comes to this group; false: it is there already. Only so can the replica be told anything. `disk`: see
-    /// [`Replica::on_disk`].
+    /// Marks the group as having work, and returns whether it was unmarked before, together with the mutable
+    /// replica. `disk` is passed to [`Replica::on_disk`].
     pub(crate) fn enter(&mut self, disk: Option<Instant>) -> (bool, &mut Replica) {
         self.replica.on_disk(disk);
         (!std::mem::replace(&mut self.visit.is_on, true), &mut self.replica)
     }
 
-    /// The visit ends.
+    /// Clears the mark that the group has work in this turn.
     pub(crate) fn leave(&mut self) {
         self.visit.is_on = false;
     }
 
-    /// By how much the number of groups that rest changes.
+    /// Records whether the group is quiescent, and returns the resulting change in the worker's count of
+    /// quiescent groups: -1, 0 or 1.
     pub(crate) fn count_rest(&mut self) -> isize {
         let before = std::mem::replace(&mut self.visit.rests, self.replica.is_resting());
         isize::from(self.visit.rests) - isize::from(before)
     }
 
-    /// It is among those that rest.
+    /// Returns `true` if the worker counts this group as quiescent.
     pub(crate) fn is_counted_resting(&self) -> bool {
         self.visit.rests
     }
 
-    /// The node of a replica: by the membership in force, or as it said itself.
+    /// Returns the node of `replica` according to the current membership, or else the node from which its
+    /// messages came.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let home = self.replica.node_of(replica);
         home.or_else(|| self.members.node_of_non_member(replica))
     }
 
-    /// Hands this turn's reads to the replica.
+    /// Passes this turn's reads to the replica.
     pub(crate) fn ask(&mut self, now: Instant, last_read: &mut u64, answers: &mut Answers) {
         self.waiters.ask(&mut self.replica, now, last_read, answers);
     }
 
-    /// Hands this turn's proposals to the replica. Returns how many it took.
+    /// Passes this turn's proposals to the replica, and returns how many it accepted.
     pub(crate) fn propose(&mut self, now: Instant, stamp: Stamp, answers: &mut Answers) -> u64 {
         self.waiters.propose(&mut self.replica, now, stamp, answers)
     }
 
-    /// Proposes a change of the membership. True when it is on its way, and will be answered.
+    /// Proposes a membership change. Returns `true` if the replica accepted it, in which case `ticket` is
+    /// answered later.
     pub(crate) fn change(
         &mut self,
         now: Instant,
@@ -152,7 +160,8 @@ impl Group {
         self.waiters.change(replica, now, changes, ticket, answers)
     }
 
-    /// Follows the replica's leadership. `patience`: how long proposals wait for their outcome after it was lost.
+    /// Handles a change of the group's leader. `patience` is how long pending proposals wait for their
+    /// outcome after this replica has lost leadership.
     pub(crate) fn on_leadership(
         &mut self,
         change: &LeadershipChange,
@@ -161,7 +170,8 @@ impl Group {
         answers: &mut Answers,
     ) {
         if change.leader.is_some() {
-            self.campaigns = None; // it may hand over from now on, and must not take that back
+            // Stop campaigning, or the replica could take back a leadership that it transfers later.
+            self.campaigns = None;
             self.removal_check_at = None;
         }
         let last = self.replica.last().index;
@@ -173,7 +183,8 @@ impl Group {
         self.waiters.on_read_refused(read, refusal, answers);
     }
 
-    /// The state reflects these entries now. `results` is the state machine's, one per entry.
+    /// Records that `entries` were applied, and answers their proposals. `results` holds the state machine's
+    /// answer for each entry.
     pub(crate) fn on_applied(
         &mut self,
         entries: &[Entry],
@@ -200,7 +211,7 @@ impl Group {
         self.replica.on_applied(self.applied.index);
     }
 
-    /// The state is the snapshot's now.
+    /// Records that a snapshot has replaced the group's state.
     pub(crate) fn on_installed(
         &mut self,
         snapshot: EntryId,
@@ -214,15 +225,18 @@ impl Group {
         self.waiters.on_installed(snapshot.index, answers);
     }
 
-    /// A replica that knows the group up to `last` was removed, as applied here: see rule R6 of `worker::lifecycle`.
+    /// Returns `true` if the applied state proves that `asker`, whose log ends at `last`, was removed from
+    /// the group. See rule R6 of `worker::lifecycle`.
     pub(crate) fn has_removed(&self, asker: ReplicaId, last: EntryId) -> bool {
         let is_member = self.members.applied().nodes.contains_key(&asker);
         let is_of_the_past = last.index <= self.applied.index || last.term < self.applied.term;
         self.uninitialized.is_none() && !is_member && is_of_the_past
     }
 
-    /// An entry that is not before the one that added this replica: its last one; or, as long as it has a state from before
-    /// it was added and nothing since, whatever its term may hold.
+    /// Returns a log position at or after the entry that added this replica to the group.
+    ///
+    /// This is normally the replica's last entry. While its state predates its addition, it is the highest
+    /// possible position in its current term.
     pub(crate) fn horizon(&self) -> EntryId {
         match self.members.has_this() {
             true => self.replica.last(),
@@ -233,13 +247,13 @@ impl Group {
         }
     }
 
-    /// A member spoke.
+    /// Records that a message from `replica` arrived.
     pub(crate) fn on_heard(&mut self, replica: ReplicaId, now: Instant) {
         self.uninitialized = self.uninitialized.map(|_| now);
         self.members.on_heard(replica, now);
     }
 
-    /// Those that left and are to be told so now, by a leader.
+    /// Returns the removed replicas that are due for a `Gone` notice. Returns none unless this replica leads.
     pub(crate) fn ask_departed(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         match self.waiters.leads {
             true => self.members.ask_departed(now),
@@ -247,7 +261,8 @@ impl Group {
         }
     }
 
-    /// Whom it asks now whether it left, having heard nobody.
+    /// Returns the members that this replica should ask now whether it was removed. Returns none unless it
+    /// has no vote and has received no messages for a while.
     pub(crate) fn members_to_ask(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         match self.membership_check_at().is_some_and(|at| at <= now) {
             true => self.members.ask_others(now),
@@ -255,9 +270,9 @@ impl Group {
         }
     }
 
-    /// Returns `true` if the replica should now ask nodes outside its membership whether it was removed (rule R9 of
-    /// `worker::lifecycle`). A voter notices that its leader is gone. A learner does not, so it asks whenever it
-    /// `asks_members`.
+    /// Returns `true` if the replica should now ask nodes outside its membership whether it was removed (rule
+    /// R9 of `worker::lifecycle`). A voter notices that its leader is gone. A learner does not, so it asks
+    /// those nodes whenever it asks the members (`asks_members`).
     pub(crate) fn is_removal_check_due(&mut self, now: Instant, asks_members: bool) -> bool {
         if self.uninitialized.is_some() || self.replica.leader().is_some() && !asks_members {
             return false;
@@ -271,12 +286,15 @@ impl Group {
     }
 
     fn membership_check_at(&self) -> Option<Instant> {
-        // At rest it will hear of its leader's node, and so of nothing in vain.
+        // A quiescent replica expects no messages. It is notified if its leader's node fails, so it need not
+        // ask.
         let membership_check_at = self.members.membership_check_at(self.uninitialized.is_none());
         membership_check_at.filter(|_| !self.replica.is_resting())
     }
 
-    /// Evaluates reads that can be served. Once there is no `room` left, or it `is_late`, each group serves one a turn.
+    /// Evaluates the reads that are ready, and returns how many were answered. `limits` holds the turn's
+    /// remaining byte budget and its time check. Once either is exhausted, each group evaluates only one read
+    /// per turn.
     pub(crate) fn serve<M: StateMachine>(
         &mut self,
         group: GroupId,
@@ -291,12 +309,13 @@ impl Group {
             .serve(replica, (group, machine), now, limits, answers)
     }
 
-    /// True if reads could be evaluated now, but for the room.
+    /// Returns `true` if reads are ready but were left for the next turn because this turn's budget ran out.
     pub(crate) fn has_reads_left(&self) -> bool {
         self.waiters.has_reads_left(self.read_horizon())
     }
 
-    /// Returns how far reads can be served. They overtake only committed entries, and only while those wait for a load.
+    /// Returns the log positions up to which reads can be served. Reads overtake only committed entries, and
+    /// only while those wait for a disk load.
     fn read_horizon(&self) -> ReadHorizon {
         let applied = self.applied.index;
         let ahead = match self.loads.is_waiting() && self.installing.is_none() {
@@ -306,17 +325,17 @@ impl Group {
         ReadHorizon { applied, ahead }
     }
 
-    /// Answers those that have waited too long.
+    /// Answers the requests that have timed out.
     pub(crate) fn give_up(&mut self, now: Instant, answers: &mut Answers) {
         self.waiters.give_up(&self.replica, now, answers);
     }
 
-    /// When it wants to be woken next.
+    /// Returns the earliest time at which the group needs a turn, if any.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let all = [
             self.replica.deadline(),
             self.waiters.deadline(),
-            // What `worker::lifecycle` or `worker::splits` has to do for it.
+            // The remaining deadlines belong to `worker::lifecycle` and `worker::splits`.
             self.members.departed_at().filter(|_| self.waiters.leads),
             self.uninitialized.map(|heard| heard + STATELESS_PATIENCE),
             self.membership_check_at(),
@@ -325,12 +344,12 @@ impl Group {
         all.into_iter().flatten().min()
     }
 
-    /// What a request that is not taken is told.
+    /// Converts the replica's reason for rejecting a request into the refusal that the caller receives.
     pub(crate) fn refusal(&self, refused: Refused) -> Refusal {
         refusal(&self.replica, refused)
     }
 
-    /// Its line in a checkpoint.
+    /// Returns the group's row for a checkpoint.
     pub(crate) fn row(&self, group: GroupId, descriptor: Bytes) -> GroupRow {
         GroupRow {
             group,
@@ -342,7 +361,7 @@ impl Group {
         }
     }
 
-    /// The invariants of its waiters, after a turn.
+    /// Asserts the invariants of the group's pending requests at the end of a turn.
     pub(crate) fn check(&self, group: GroupId) {
         self.waiters.check(group, self.applied.index);
     }

@@ -1,5 +1,8 @@
-//! Where everything for one worker arrives: bounded queues by class, drained whole at the start of a turn. Any thread may put
-//! events in. It hands on what it takes, unchanged.
+//! The inbox through which all events reach a worker.
+//!
+//! The inbox has one queue for each class of events, and bounds the queues for messages and requests. Any
+//! thread may push events. The worker drains all queues at the start of a turn, and receives the accepted
+//! events unchanged.
 
 use crate::event::{Control, Event};
 use crate::limits;
@@ -10,13 +13,13 @@ use raft_core::Message;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// How a push reaches a sleeping worker.
+/// A notifier that wakes a sleeping worker when an event is pushed into its inbox.
 pub trait Doorbell: Send + Sync {
-    /// Wakes the worker. Called by the first push after the worker went to sleep, on the pusher's thread.
+    /// Wakes the worker. The first push after [`Inbox::sleep`] calls this on the pushing thread.
     fn ring(&self);
 }
 
-/// A doorbell for hosts that look for themselves: simulators and tests.
+/// A notifier that does nothing, for hosts that poll the inbox, such as simulators and tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SilentBell;
 
@@ -24,20 +27,24 @@ impl Doorbell for SilentBell {
     fn ring(&self) {}
 }
 
-/// How much may wait in one inbox. Of reads and proposals, a group that holds most gets no more before the limit is
-/// reached: see `limits::GREED`. Storage completions, news of snapshots and control orders are never refused: the first
-/// may not get lost, of the second there are few, the third come from this process.
+/// The capacity of one inbox.
+///
+/// A group that holds most of the queued reads or proposals is refused before the limit is reached (see
+/// `limits::GREED`). Three kinds of events have no limit. Storage completions must not be lost, snapshot
+/// events are few, and control commands come from this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InboxLimits {
-    /// Raft messages and notices; more are dropped, as the network may.
+    /// The most Raft messages and notices that may be queued. Further ones are dropped, which Raft tolerates
+    /// like any message loss.
     pub messages_max: usize,
-    /// Bytes of entries and descriptors in them.
+    /// The most bytes of entries and descriptors in the queued messages and notices.
     pub message_bytes_max: usize,
-    /// Reads; more are answered `Refused(Overloaded)`.
+    /// The most reads that may be queued. Further ones are answered with `Refused(Overloaded)`.
     pub reads_max: usize,
-    /// Proposals; more are answered `Refused(Overloaded)`.
+    /// The most proposals that may be queued. Further ones are answered with `Refused(Overloaded)`.
     pub proposals_max: usize,
-    /// Bytes of reads and proposals together; more are answered `Refused(Overloaded)`.
+    /// The most bytes of queued reads and proposals together. Further requests are answered with
+    /// `Refused(Overloaded)`.
     pub request_bytes_max: usize,
 }
 
@@ -53,21 +60,25 @@ impl Default for InboxLimits {
     }
 }
 
-/// The worker's end.
+/// The receiving end of a worker's event queues.
 pub struct Inbox {
     shared: Arc<Shared>,
-    /// Swapped with the shared queues at each drain, so that both keep their room.
+    /// The queues of the last drain. Each drain swaps them with the shared queues, so that both sets keep
+    /// their allocations.
     taken: Classes,
 }
 
-/// Everyone else's end. Cheap to clone.
+/// The sending end of a worker's [`Inbox`]. It is cheap to clone.
 #[derive(Clone)]
 pub struct InboxSender {
     shared: Arc<Shared>,
 }
 
-/// What a drain found, by class: storage completions, births, messages, reads, proposals, other control; within a class as they
-/// came. Births come before messages: the first message to a newborn replica may already wait beside its birth.
+/// An iterator over the events that [`Inbox::drain`] took.
+///
+/// It yields storage completions, replica creations, messages, reads, proposals and other control events, in
+/// that order. Events of one class keep the order of their arrival. Creations precede messages because the
+/// first message for a new replica may already be queued.
 pub struct Events<'a> {
     classes: std::slice::IterMut<'a, Vec<Event>>,
     current: Option<std::vec::Drain<'a, Event>>,
@@ -87,7 +98,7 @@ impl Iterator for Events<'_> {
 }
 
 impl Inbox {
-    /// An empty inbox and the way into it.
+    /// Creates an empty inbox and a sender for it. `bell` is used to wake the worker.
     pub fn new(limits: InboxLimits, bell: Arc<dyn Doorbell>) -> (Inbox, InboxSender) {
         let queues = Mutex::new(Queues::default());
         let shared = Arc::new(Shared { queues, bell, limits });
@@ -101,7 +112,7 @@ impl Inbox {
         )
     }
 
-    /// Takes everything that is waiting.
+    /// Takes all queued events.
     pub fn drain(&mut self) -> Events<'_> {
         let mut queues = self.shared.lock();
         std::mem::swap(&mut queues.classes, &mut self.taken);
@@ -117,26 +128,27 @@ impl Inbox {
         }
     }
 
-    /// Announces that the worker is about to sleep. True: nothing is waiting, and the next push will ring.
+    /// Announces that the worker is about to sleep. Returns `true` if the inbox is empty, in which case the
+    /// next push rings the [`Doorbell`]. Otherwise the worker must not sleep.
     pub fn sleep(&mut self) -> bool {
         let mut queues = self.shared.lock();
         queues.sleeps = queues.classes.iter().all(Vec::is_empty);
         queues.sleeps
     }
 
-    /// The same.
-    #[deprecated(note = "use `Inbox::sleep`: no report can wait any more")]
+    /// Calls [`sleep`](Self::sleep) and ignores the argument.
+    #[deprecated(note = "use `Inbox::sleep`, which does the same")]
     pub fn listen(&mut self, _reports_can_wait: bool) -> bool {
         self.sleep()
     }
 
-    /// Nobody will drain it again: requests that wait or still come are answered `Refused(Stopping)`, the rest is
-    /// dropped.
+    /// Closes the inbox. Queued and future requests are answered with `Refused(Stopping)`, and all other
+    /// events are dropped.
     pub fn close(mut self) {
         self.shut();
     }
 
-    /// See [`close`](Self::close).
+    /// Closes the inbox as [`close`](Self::close) does, without consuming it.
     pub(crate) fn shut(&mut self) {
         let left = {
             let mut queues = self.shared.lock();
@@ -148,31 +160,33 @@ impl Inbox {
             .for_each(|event| refuse(event, Refusal::Stopping));
     }
 
-    /// True when nothing is waiting.
+    /// Returns `true` if no events are queued.
     pub fn is_empty(&self) -> bool {
         self.shared.lock().classes.iter().all(Vec::is_empty)
     }
 
-    /// How much is waiting: Raft messages one by one, everything else as it was pushed.
+    /// Returns the number of queued items. Raft messages are counted individually, and every other event
+    /// counts as one.
     pub fn len(&self) -> usize {
         let queues = self.shared.lock();
         let others = queues.classes.iter().map(Vec::len).sum::<usize>() - queues.classes[MESSAGES].len();
         queues.messages.max(queues.classes[MESSAGES].len()) + others
     }
 
-    /// How many Raft messages are waiting.
+    /// Returns the number of queued Raft messages and notices.
     pub fn messages(&self) -> usize {
         self.shared.lock().messages
     }
 
-    /// Raft messages dropped because too many were waiting, since the start.
+    /// Returns the total number of Raft messages and notices that were dropped because the inbox was full.
     pub fn dropped_messages(&self) -> u64 {
         self.shared.lock().dropped_messages
     }
 }
 
 impl InboxSender {
-    /// Adds one event.
+    /// Queues one event, and wakes the worker if it sleeps. If the inbox is full or closed, a request is
+    /// refused through its ticket and a message is dropped.
     pub fn push(&self, event: Event) {
         let (refused, wake) = {
             let mut queues = self.shared.lock();
@@ -188,7 +202,8 @@ impl InboxSender {
         }
     }
 
-    /// Adds events under one lock and with one wake at most.
+    /// Queues several events as [`push`](Self::push) does, but takes the lock only once and wakes the worker
+    /// at most once.
     pub fn push_all(&self, events: impl IntoIterator<Item = Event>) {
         let mut refused = Vec::new();
         let wake = {
@@ -207,7 +222,8 @@ impl InboxSender {
         }
         refused
             .into_iter()
-            .for_each(|refused| refuse(refused.0, refused.1)); // outside the lock: an answer runs the waiter's code
+            // Refuse outside the lock, because answering a ticket runs the caller's code.
+            .for_each(|refused| refuse(refused.0, refused.1));
     }
 }
 
@@ -229,7 +245,7 @@ impl fmt::Debug for Events<'_> {
     }
 }
 
-/// One queue per class, in the order in which a turn takes them.
+/// One queue for each class of events, in the order in which a turn handles them.
 type Classes = [Vec<Event>; 6];
 
 const MESSAGES: usize = 2;
@@ -256,16 +272,17 @@ struct Queues {
     messages: usize,
     message_bytes: usize,
     request_bytes: usize,
-    /// Who holds how much, once that matters.
+    /// Each group's share of the queued requests. It is computed only once a queue is nearly full.
     shares: Option<Shares>,
-    /// The next push must wake the worker.
+    /// Whether the worker sleeps, so that the next push must wake it.
     sleeps: bool,
     dropped_messages: u64,
     closed: bool,
 }
 
 impl Queues {
-    /// Gives the event back when its class is full, or nobody listens. Boxed, so that the usual case moves it once.
+    /// Queues `event`, or returns it with a refusal if its queue is full or the inbox is closed. The result
+    /// is boxed so that the usual case moves the event only once.
     fn push(&mut self, event: Event, shared: &Shared) -> Option<Box<(Event, Refusal)>> {
         if self.closed {
             return Some(Box::new((event, Refusal::Stopping)));
@@ -315,7 +332,7 @@ impl Queues {
         true
     }
 
-    /// Whether what the group holds leaves enough to the others.
+    /// Returns `true` if the requests that `group` has queued leave enough capacity for other groups.
     fn leaves_enough(&mut self, class: usize, group: GroupId, max: usize, limits: &InboxLimits) -> bool {
         let used = self.classes[class].len();
         let share = self.shares.get_or_insert_with(|| count(&self.classes)).of(group);
@@ -326,7 +343,7 @@ impl Queues {
     fn admit_messages(&mut self, count: usize, bytes: usize, limits: &InboxLimits) -> bool {
         let fits = self.messages + count <= limits.messages_max
             && self.message_bytes + bytes <= limits.message_bytes_max;
-        // One frame always fits into an empty inbox, or it could never get through.
+        // An inbox without messages accepts a frame of any size, which could otherwise never be delivered.
         if fits || self.messages == 0 {
             self.messages += count;
             self.message_bytes += bytes;
@@ -338,7 +355,7 @@ impl Queues {
     }
 }
 
-/// Who holds how much of the requests that wait.
+/// Computes each group's share of the queued reads and proposals.
 fn count(classes: &Classes) -> Shares {
     let mut shares = Shares::default();
     for event in classes[READS].iter().chain(&classes[PROPOSALS]) {
@@ -385,7 +402,8 @@ fn refuse(event: Event, refusal: Refusal) {
             | Control::Change { ticket, .. }
             | Control::Checkpoint { ticket, .. },
         ) => ticket.answer(Outcome::Refused(refusal)),
-        // Whoever waits for a word on a snapshot sees that none will come.
+        // Dropping a snapshot event closes its reply channel, so the waiting thread sees that no reply will
+        // come.
         Event::Messages { .. }
         | Event::Notices { .. }
         | Event::Short(_)

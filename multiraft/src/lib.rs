@@ -1,21 +1,25 @@
-//! Many Raft groups in one process. A program begins with the module `node`: a builder, typed state machines, and a handle to each group.
+//! Runs many Raft groups in one process.
 //!
-//! Beneath it, `host` runs workers, on threads of their own or on a runtime of the program, and a [`Worker`] takes turns for some of the
-//! groups. Everything but those two modules is sans-IO and deterministic: the simulator runs the same turns as production.
+//! Most programs should start with the `node` module, which provides a builder, typed state machines and a
+//! handle to each group. It is built on the `host` module, which runs workers on their own threads or on the
+//! program's runtime. Each [`Worker`] drives some of the groups in *turns*. Everything outside those two
+//! modules is deterministic and performs no I/O, so the simulator runs the same turns as production.
 //!
-//! A turn, in the order in which it happens ([`Worker::turn`]):
+//! A turn ([`Worker::turn`]) has these steps:
 //!
-//! 1. drain the [`Inbox`]: everything that has happened, by class;
-//! 2. read the [`Clock`], after the drain;
-//! 3. step the replicas the events are for, and those whose deadline has come;
-//! 4. hand each touched group its reads, as one, then its proposals, as one;
-//! 5. collect every touched group's `Ready` and fold them: messages into one [`Frame`] per node and lane, writes into
-//!    one [`LogBatch`] that carries the frames that may leave only after its fsync;
-//! 6. send, submit;
-//! 7. apply what is committed, evaluate reads whose index is applied, answer; entries and reads that need the disk wait for a
-//!    later turn ([`StateMachine::prepare`], [`StateMachine::try_query`]), and reads may overtake such entries
-//!    ([`StateMachine::try_query_ahead`]);
-//! 8. if a checkpoint is wanted, freeze: the state machine first, then one row per changed group.
+//! 1. Drain the [`Inbox`], which yields all waiting events, ordered by class.
+//! 2. Read the [`Clock`].
+//! 3. Step the replicas that have events or whose deadline has come. Their groups are called *touched*.
+//! 4. Pass each touched group its reads as one batch, and then its proposals as one batch.
+//! 5. Collect every touched group's `Ready`. Combine the messages into one [`Frame`] per node and lane.
+//!    Combine the writes into one [`LogBatch`], which also carries the frames that may be sent only after its
+//!    fsync.
+//! 6. Send the frames and submit the batch.
+//! 7. Apply the committed entries, evaluate the reads whose index is applied, and deliver the answers.
+//!    Entries and reads that need the disk wait for a later turn ([`StateMachine::prepare`],
+//!    [`StateMachine::try_query`]), and reads may overtake such entries ([`StateMachine::try_query_ahead`]).
+//! 8. If the store wants a checkpoint, freeze the state machine, and then give the store one row for each
+//!    changed group.
 //!
 //! ```text
 //!   heartbeats of 1,000 groups to node 2 ----+
@@ -23,8 +27,9 @@
 //!   appends of 40 groups to node 2 -------------> entries lane --> one frame
 //! ```
 //!
-//! What others bring: a [`RaftStorage`], a [`RaftNetwork`] and a [`StateMachine`]. The module `testing` has all three in memory,
-//! and the suites that every storage and every network must pass.
+//! The application supplies a [`RaftStorage`], a [`RaftNetwork`] and a [`StateMachine`]. The `testing` module
+//! has in-memory implementations of all three, and the conformance suites that every storage and every
+//! network must pass.
 
 pub mod bulk;
 mod counters;

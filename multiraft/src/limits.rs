@@ -1,16 +1,16 @@
-//! Every number this crate does not exceed, with the relations between them asserted at compile time.
-//! Numbers of one replica are in `raft_core::Options`.
+//! The limits and intervals of this crate, with the relations between them asserted at compile time. The
+//! limits of a single replica are in `raft_core::Options`.
 
 use std::time::Duration;
 
-/// Most bytes of one payload (one command).
+/// The maximum size of one command's payload, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
-/// A turn serves no more reads once their queries and answers have this many bytes: others wait for the worker, too. Each group
-/// serves one in any case.
+/// The bytes of queries and answers after which a turn stops serving reads, so that reads cannot delay the
+/// worker's other work. Each group still serves one read per turn.
 pub const READS_BYTES_SOFT: usize = 8 << 20;
 
-/// The same after so much time.
+/// The time after which a turn stops serving reads. Each group still serves one read per turn.
 pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 
 /// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups that were not
@@ -38,120 +38,131 @@ pub(crate) const PREFETCHED_WRITES: u8 = 32;
 /// The bytes that each read counts against [`READS_BYTES_SOFT`] besides its query and its answer.
 pub(crate) const READ_BYTES: usize = 512;
 
-/// A frame is closed, and a new one begun, once it holds this many bytes.
+/// The size in bytes at which a frame is closed and a new one is started.
 pub const FRAME_BYTES_SOFT: usize = 1 << 20;
 
-/// Most bytes of a frame on the wire. Larger ones are refused by the receiver before they are read.
+/// The maximum size of a frame on the wire, in bytes. A receiver rejects a larger frame without reading it.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
 
-/// Most that `Options::append_bytes_max` may be.
+/// The largest allowed value of `Options::append_bytes_max`.
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
 
-/// Payloads of at least this many bytes stay a chunk of their own: sent without being copied.
+/// The size in bytes from which a payload becomes a separate chunk of its frame, so that it is sent without
+/// being copied.
 pub const CHUNK_BYTES_MIN: usize = 4 << 10;
 
-/// Frames up to this size are pinned by their payloads without further thought (see `wire`).
+/// The frame size in bytes up to which decoded payloads always share the frame's buffer instead of being
+/// copied. See [`wire`](crate::wire).
 pub const PIN_FRAME_BYTES_MAX: usize = 4 << 10;
 
-/// A larger frame is pinned only by a message that makes up at least one part in this many of it.
+/// In a frame larger than [`PIN_FRAME_BYTES_MAX`], the payloads of an append share the frame's buffer only if
+/// they make up at least `1 / PIN_PARTS_MAX` of it.
 pub const PIN_PARTS_MAX: usize = 4;
 
-/// Most bytes of a group's descriptor in a [`Notice`](crate::wire::Notice): two keys, and who is where. What does not fit is not
-/// introduced.
+/// The maximum size in bytes of a group's descriptor in a [`Notice`](crate::wire::Notice), which is enough
+/// for two keys and the locations of the replicas. No `Contact` notice is sent for a group with a larger
+/// descriptor.
 pub const DESCRIPTOR_BYTES_MAX: usize = 256 << 10;
 
-/// Most replicas in a membership, in any role.
+/// The most replicas that a membership may contain, in all roles together.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Replicas outside the membership whose node a group remembers.
+/// The most non-member replicas whose nodes a group remembers so that it can respond to them.
 pub const STRANGERS_MAX: usize = 16;
 
-/// Replicas that left a group and whose absence a member waits to hear of.
+/// The most removed replicas that a member tracks until their nodes confirm that they are destroyed.
 pub const DEPARTED_MAX: usize = 16;
 
-/// How often a leader tells one that left; each time it waits twice as long as before, up to [`GONE_INTERVAL_MAX`].
+/// The number of times that a leader repeats the `Gone` notice to a removed replica. The interval doubles
+/// each time, up to [`GONE_INTERVAL_MAX`].
 pub const GONE_ASKS_MAX: u32 = 1000;
 
-/// How long it waits first.
+/// The interval between the first two `Gone` notices to a removed replica.
 pub const GONE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long it waits at most.
+/// The longest interval between two `Gone` notices to a removed replica.
 pub const GONE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// A learner that hears nothing for this long asks whether it still is one.
+/// The timeout after which a learner that has received no messages asks whether it is still a member.
 pub const LONELY_PATIENCE: Duration = Duration::from_secs(5);
 
 /// How often a replica without a leader asks nodes outside its membership whether it was removed.
 pub(crate) const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A replica without state rests when it hears nothing for this long.
+/// The timeout after which an uninitialized replica that has received no messages becomes dormant.
 pub const STATELESS_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Most replicas without state that one worker keeps awake; no more are made meanwhile.
+/// The most uninitialized replicas that one worker runs at a time. It creates no more while it is at this
+/// limit.
 pub const STATELESS_MAX: usize = 1 << 16;
 
-/// Most entries in one append.
+/// The most entries in one append message.
 pub const ENTRIES_MAX: usize = 1 << 16;
 
-/// Most messages in one frame.
+/// The most messages in one frame.
 pub const MESSAGES_MAX: usize = 1 << 20;
 
-/// Most Raft messages waiting in one inbox.
+/// The most Raft messages that may be queued in one inbox.
 pub const INBOX_MESSAGES_MAX: usize = 1 << 18;
 
-/// Most bytes of entries in the messages waiting in one inbox.
+/// The most bytes of entries in the messages that are queued in one inbox.
 pub const INBOX_MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// Most reads, and most proposals, waiting in one inbox.
+/// The most reads, and separately the most proposals, that may be queued in one inbox.
 pub const INBOX_REQUESTS_MAX: usize = 1 << 16;
 
-/// Most bytes of reads and proposals waiting in one inbox.
+/// The most bytes of reads and proposals that may be queued in one inbox.
 pub const INBOX_REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Most bytes of proposals that a worker has taken and not answered.
+/// The most bytes of proposals that a worker may have accepted and not answered yet.
 pub const WAITING_BYTES_PER_WORKER_MAX: usize = 256 << 20;
 
-/// Most reads and proposals of one group that a worker has taken and not answered.
+/// The most reads and proposals of one group that a worker may have accepted and not answered yet.
 pub const WAITING_PER_GROUP_MAX: usize = 1 << 16;
 
-/// Most reads and proposals of all groups that a worker has taken and not answered.
+/// The most reads and proposals of all groups that a worker may have accepted and not answered yet.
 pub const WAITING_PER_WORKER_MAX: usize = 1 << 18;
 
-/// How long a newborn group has to elect the leader of the group it was split off before that one campaigns again; then
-/// twice as long.
+/// The time after which the parent's leader repeats its first campaign in a newly split group. The interval
+/// doubles with each campaign.
 pub(crate) const CHILD_CAMPAIGN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Campaigns for a newborn group before election timeouts take over.
+/// The most campaigns that the parent's leader starts in a newly split group before election timeouts take
+/// over.
 pub(crate) const CHILD_CAMPAIGNS_MAX: u32 = 6;
 
-/// Where groups share a bound, one that holds more than this many times what is left gets no more.
+/// The fairness factor for limits that groups share. A group that holds more than this many times the
+/// remaining capacity gets no more.
 pub const GREED: usize = 4;
 
-/// Bytes of log tail that all groups of a worker keep in memory together, as a rule.
+/// The default budget in bytes for the log tails that all groups of a worker keep in memory.
 pub const TAIL_BYTES_PER_WORKER: usize = 64 << 20;
 
-/// But each group may keep this many.
+/// The bytes of log tail that each group may keep in memory, even if that exceeds the worker's budget.
 pub const TAIL_BYTES_PER_GROUP_MIN: usize = 64 << 10;
 
-/// How often a worker wakes for heartbeats in one interval, as a rule, however many groups it leads.
+/// The usual maximum number of times that a worker wakes to send heartbeats in one heartbeat interval,
+/// however many groups it leads.
 pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 
-/// How often a worker with deferred appends asks the network for room.
+/// The interval at which a worker with deferred appends asks the network for its free capacity.
 pub(crate) const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A group whose deferred append has at most this many bytes resumes before the groups with larger ones.
 pub(crate) const SMALL_APPEND_BYTES_MAX: usize = 4 << 10;
 
-/// Snapshots that one worker sends at a time; more wait.
+/// The default number of snapshots that one worker sends at a time. Further ones are queued.
 pub const SNAPSHOTS_OUT_MAX: usize = 2;
 
-/// Snapshots that a node takes at a time; more are refused, and come again.
+/// The most snapshots that a node receives at a time. Further ones are rejected, and their senders retry.
 pub const SNAPSHOTS_IN_MAX: usize = 4;
 
-/// How long the receiving end of a snapshot waits for its group's worker: an install takes an fsync.
+/// How long the receiving end of a snapshot stream waits for the group's worker to respond. The timeout is
+/// long because an installation needs an fsync.
 pub(crate) const SNAPSHOT_ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What an entry takes in the log and in memory beyond its payload, at most, as a rule.
+/// The usual upper bound for the bytes that an entry occupies in the log and in memory in addition to its
+/// payload.
 pub(crate) const ENTRY_ROOM_OVERHEAD: u64 = 128;
 
 const _: () = {
@@ -163,7 +174,7 @@ const _: () = {
     assert!(INBOX_REQUEST_BYTES_MAX <= WAITING_BYTES_PER_WORKER_MAX);
     assert!(
         PAYLOAD_BYTES_MAX * (GREED + 1) <= WAITING_BYTES_PER_WORKER_MAX,
-        "what one flooded group leaves is room for the largest payload of another"
+        "a flooded group must leave capacity for another group's largest payload"
     );
     assert!(
         PAYLOAD_BYTES_MAX <= INBOX_REQUEST_BYTES_MAX,
@@ -180,11 +191,11 @@ const _: () = {
     assert!(GONE_INTERVAL.as_millis() <= GONE_INTERVAL_MAX.as_millis());
     assert!(
         LONELY_PATIENCE.as_millis() <= STATELESS_PATIENCE.as_millis(),
-        "what is known to be needless ends before what may yet be needed rests"
+        "a removed replica must find out that it was removed before an uninitialized one becomes dormant"
     );
     assert!(
         DESCRIPTOR_BYTES_MAX <= APPEND_BYTES_MAX,
-        "where there is room for an append, there is for a notice"
+        "a notice must fit wherever an append fits"
     );
     assert!(
         FRAME_BYTES_MAX <= u32::MAX as usize,
@@ -197,7 +208,7 @@ const _: () = {
     assert!(PIN_PARTS_MAX >= 1, "a message is at most its whole frame");
 };
 
-/// Limits of what a worker does no more, for programs that name them.
+/// Declares deprecated limits that have no effect, so that programs that refer to them still compile.
 macro_rules! without_effect {
     ($($name:ident: $type:ty = $value:expr;)*) => {$(
         #[deprecated(note = "has no effect")]

@@ -1,21 +1,23 @@
-//! The contract of the replicated state machine.
+//! The contract between a worker and the replicated state machine.
 
 use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Membership, NodeId, ReplicaId, Stamp, Term};
 use bytes::Bytes;
 use raft_core::Replica;
 
-/// What a read found.
+/// The result of evaluating a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Queried {
-    /// The answer.
+    /// The answer to the read.
     Answer(Bytes),
-    /// The answer depends on time that the group clock has not reached (a key whose deadline lies between the group
-    /// clock and the stamp): commit a stamp-only entry, apply it, ask again.
+    /// The answer depends on a time that the group's clock has not reached, for example because a key expires
+    /// between that clock and the read's stamp. The worker commits and applies an entry that carries only a
+    /// stamp, and then evaluates the read again.
     AdvanceClock,
 }
 
-/// Names a read from the disk that runs in the background. IDs ascend in the order in which the reads were requested.
+/// Identifies a load, which is a read from the disk that runs in the background. IDs ascend in the order in
+/// which the loads were requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoadId(pub u64);
 
@@ -48,7 +50,7 @@ impl<'a> Unapplied<'a> {
         }
     }
 
-    /// Names the entries of `replica` behind `applied`, up to and including `last`.
+    /// Wraps the entries of `replica` after `applied`, up to and including `last`.
     pub(crate) fn in_log(replica: &'a Replica, applied: Index, last: Index) -> Self {
         Unapplied {
             source: Source::Log(replica),
@@ -67,8 +69,8 @@ impl<'a> Unapplied<'a> {
         self.last
     }
 
-    /// Returns those of the entries that lie behind `index`, in order and without gaps. Returns none if they are not in
-    /// memory, so the caller must check that it has reached [`last`](Self::last).
+    /// Returns the entries after `index`, in order and without gaps. Returns none if they are not in memory,
+    /// so the caller must check that it has reached [`last`](Self::last).
     pub fn after(&self, index: Index) -> impl Iterator<Item = &'a Entry> + use<'a> {
         let (after, last) = (index.max(self.applied), self.last);
         let (log, slice) = match self.source {
@@ -80,36 +82,43 @@ impl<'a> Unapplied<'a> {
     }
 }
 
-/// A group that an entry split off another one. Its log begins after [`SplitChild::BASE`], on every node.
+/// A new group that an entry has split off another group. On every node, its log starts after
+/// [`SplitChild::BASE`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitChild {
-    /// The group; never used before.
+    /// The ID of the new group, which must never have been used before.
     pub group: GroupId,
-    /// New replicas on the nodes of the parent's, in the same roles.
+    /// The members of the new group. They are new replicas on the same nodes and in the same roles as the
+    /// parent's.
     pub membership: Membership,
-    /// What the node knows about it (its range descriptor), opaque here.
+    /// The application's description of the new group, such as its range descriptor. This crate does not
+    /// interpret it.
     pub descriptor: Bytes,
-    /// The parent's entry.
+    /// The index of the split entry in the parent's log.
     pub at: Index,
 }
 
 impl SplitChild {
-    /// Behind the beginning, so that who has no state cannot be taken for one that has: it needs a snapshot.
+    /// The position after which a child's log starts. It is above zero so that an uninitialized replica
+    /// cannot be mistaken for one that has the initial state, and is sent a snapshot.
     pub const BASE: EntryId = EntryId {
         term: Term(1),
         index: Index(1),
     };
 }
 
-/// The name of [`SplitChild`] before.
-#[deprecated(note = "it is called SplitChild")]
+/// A deprecated alias of [`SplitChild`].
+#[deprecated(note = "use `SplitChild`")]
 pub type Offspring = SplitChild;
 
-/// The state of a worker's groups. Deterministic: same state and entries, same new state and answers on every replica.
-/// No wall clock, no random numbers, no I/O errors: what it cannot read or write ends the process.
+/// The replicated state of all groups on one worker.
+///
+/// The implementation must be deterministic. Given the same state and the same entries, every replica must
+/// reach the same new state and produce the same answers. So it must not use the wall clock or random
+/// numbers, and it cannot report I/O errors. If it cannot read or write its state, it must exit the process.
 pub trait StateMachine {
-    /// Applies committed entries in order, each exactly once, and pushes exactly one answer per entry onto `answers`
-    /// (empty bytes for entries that carry no command).
+    /// Applies committed entries in order. The worker passes each entry exactly once. Must push exactly one
+    /// answer per entry onto `answers`, which is empty for an entry without a command.
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>);
     /// Starts loading from the disk whatever [`apply`](Self::apply) will read for `entries`. Must not block, and must not
     /// change the state.
@@ -126,8 +135,10 @@ pub trait StateMachine {
         let _ = (group, entries);
         Ok(())
     }
-    /// Groups that the last `apply` split off the one it was for: they begin to exist here, with the state that the split left
-    /// them, and are opened next. Asked after every `apply`. A replay names them again, for their state may be what it makes.
+    /// Returns the groups that the last `apply` split off its group. Called after every `apply`.
+    ///
+    /// The worker opens these groups next, with the state that the split gave them. A replay of the log must
+    /// return them again, because their state may exist only through that replay.
     fn split_off(&mut self) -> Vec<SplitChild> {
         Vec::new()
     }
@@ -145,7 +156,7 @@ pub trait StateMachine {
     fn discard_child(&mut self, child: GroupId) {
         let _ = child;
     }
-    /// Evaluates a read against the applied state. `stamp` is the leader's clock at the grant.
+    /// Evaluates a read against the applied state. `stamp` is the leader's time when the read was granted.
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried;
     /// Evaluates a read as [`query`](Self::query) does, but never waits for the disk.
     ///
@@ -177,29 +188,31 @@ pub trait StateMachine {
         let _ = (group, query, stamp, unapplied);
         Ok(None)
     }
-    /// Returns the ID up to which all loads have ended. Called at the end of every turn in which something waits for a
-    /// load. When the value next advances, the machine must wake the worker with an event, such as a
-    /// [`Completion::Checkpointed`](crate::Completion::Checkpointed) without rows.
+    /// Returns the ID up to which all loads have completed. Called at the end of every turn in which
+    /// something waits for a load. When the value next advances, the machine must wake the worker with an
+    /// event, such as a [`Completion::Checkpointed`](crate::Completion::Checkpointed) without rows.
     fn loaded(&mut self) -> LoadId {
         LoadId(u64::MAX)
     }
-    /// The largest stamp applied in this group.
+    /// Returns the group's clock, which is the largest stamp among its applied entries.
     fn clock(&self, group: GroupId) -> Stamp;
-    /// Told when a turn begins, before anything else is asked in it: the host's monotonic time.
+    /// Receives the host's monotonic time. Called at the start of each turn, before any other method.
     fn tell_time(&mut self, now: Instant) {
         let _ = now;
     }
-    /// This node leads the group: the stamp of what it proposes now, and by which its reads are judged. `wall` is what the
-    /// host's wall clock shows; it may have been set forward or back.
+    /// Returns the stamp for the proposals and reads of a group that this node leads. `wall` is the host's
+    /// wall-clock time, which may have been set forward or back.
     fn stamp(&mut self, group: GroupId, wall: Stamp) -> Stamp {
         wall.max(self.clock(group))
     }
-    /// Freezes the memtables of all groups for the cut: writes from now on belong to the next one.
+    /// Freezes the memtables of all groups for the checkpoint `cut`. Later writes belong to the next
+    /// checkpoint.
     fn freeze(&mut self, cut: CutId);
-    /// What the node knows about the group (its range descriptor) as of the last applied entry; opaque.
+    /// Returns the application's description of the group as of the last applied entry, such as its range
+    /// descriptor. This crate does not interpret it.
     fn descriptor(&self, group: GroupId) -> Bytes;
-    /// Bytes by which applying this command may let the state grow, at most; 0: it does not grow. Cheap: asked for
-    /// every command that arrives.
+    /// Returns an upper bound for the bytes by which applying `command` grows the state, or 0 if it does not
+    /// grow it. Must be cheap, because it is called for every command that arrives.
     fn growth(&self, command: &[u8]) -> u64 {
         command.len() as u64
     }
@@ -209,23 +222,30 @@ pub trait StateMachine {
         let _ = command;
         false
     }
-    /// Bytes that applying this command may take in memory besides those of the command itself: what it writes anew without naming it.
+    /// Returns the bytes of memory that applying `command` may need in addition to the command's own size,
+    /// because it rewrites existing data that it does not carry.
     fn rewrites(&self, group: GroupId, command: &[u8]) -> u64 {
         let _ = (group, command);
         0
     }
-    /// A member of the group says that a replica of it is to live here, and `descriptor` is what its state machine knows of
-    /// the group: may one be made, without state yet? Not while what `descriptor` claims belongs to another group of
-    /// this node, on whichever worker: it is asked again. So none is made here of a group that a split is about to make,
-    /// for that would be on another worker, whose votes this one does not know. As a rule no replica is made that was not
-    /// ordered.
+    /// Returns `true` if this worker may create an uninitialized replica of `group`. Called when a member
+    /// announces that this node should host one. `descriptor` comes from that member's state machine.
+    ///
+    /// Must return `false` while any key in `descriptor` belongs to another group on this node, on any
+    /// worker. The member repeats its announcement. This rule prevents the creation of a group that a split
+    /// is about to create, possibly on another worker whose votes this worker would not know.
+    ///
+    /// The default returns `false`, so that only the host creates replicas.
     fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {
         let _ = (group, descriptor);
         false
     }
-    /// Who applied it says that the group's replica on this node was removed, and none lives on this worker: may a tombstone keep
-    /// it from ever coming? Not if it lives on another worker, or a split on that one is just making it. True: until `forget`,
-    /// none is made elsewhere.
+    /// Returns `true` if this worker may write a tombstone for `group`. Called when a peer reports that this
+    /// node's replica was removed, and this worker does not host it.
+    ///
+    /// Must return `false` if another worker hosts the replica, or if a split on another worker is creating
+    /// it. After `true` is returned, no other worker may create the replica until [`forget`](Self::forget) is
+    /// called.
     fn may_bury(&self, group: GroupId) -> bool {
         let _ = group;
         true
@@ -239,34 +259,42 @@ pub trait StateMachine {
         let _ = (group, replica);
         Vec::new()
     }
-    /// A snapshot of the group is offered whose state knows `descriptor`: does nothing that it claims belong to another group of
-    /// this node, be it only one that was made without state? Asked again and again while it does.
+    /// Returns `true` if no key in `descriptor` belongs to another group on this node, including
+    /// uninitialized ones. Called when a snapshot of `group` with that descriptor is offered, and again for
+    /// each retry.
     fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {
         let _ = (group, descriptor);
         true
     }
-    /// The snapshot is here, staged. If it still fits, what it claims is the group's from now on: it will be installed.
+    /// Reserves the keys in `descriptor` for `group` if they still [fit](Self::fits), and returns `true` in
+    /// that case. Called when a snapshot has been staged. After `true` is returned, the snapshot is always
+    /// installed.
     fn claim(&mut self, group: GroupId, descriptor: &Bytes) -> bool {
         self.fits(group, descriptor)
     }
-    /// The group's replica here is gone, durably, and its state with it. Also of groups that were never opened.
+    /// Deletes what the machine holds for `group`. Called when the removal of the local replica and its state
+    /// is durable, also for groups that were never opened.
     fn forget(&mut self, group: GroupId) {
         let _ = group;
     }
-    /// The group's replica here is barred: it does nothing any more. Its state must say so from now on, so that a restart
-    /// finds it. `applied` is the last entry that the state reflects.
+    /// Quarantines the local replica of `group`, which stops all activity. The machine must record this in
+    /// the group's state, so that it survives a restart. `applied` is the last entry that the state reflects.
     fn bar(&mut self, group: GroupId, applied: EntryId) {
         let _ = (group, applied);
     }
-    /// Asked after every `open`: the group's state says that its replica here is barred.
+    /// Returns `true` if the group's state records that its local replica is quarantined. Called after every
+    /// [`open`](Self::open).
     fn is_barred(&self, group: GroupId) -> bool {
         let _ = group;
         false
     }
-    /// A group begins to exist here (born, or restored): `applied` names the last entry its state reflects. Not called for a
-    /// replica that is made without state: that one hears of its first snapshot's install.
+    /// Opens a group that was created or restored on this worker. `applied` is the last entry that its state
+    /// reflects.
+    ///
+    /// This is not called for an uninitialized replica. The machine learns of such a replica when its first
+    /// snapshot is [installed](Self::install).
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId);
-    /// A snapshot has taken the place of the group's state, durably: everything before is gone, and `snapshot` names the
-    /// last entry that the state reflects now.
+    /// Switches `group` to a snapshot that has durably replaced its whole state. `snapshot` is the last entry
+    /// that the new state reflects.
     fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId);
 }

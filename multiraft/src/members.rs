@@ -1,5 +1,7 @@
-//! What a replica knows of its group's members, as applied: who they are, who spoke to it, who left and may not know. What follows
-//! for replicas that begin or end is in `worker::lifecycle`.
+//! A replica's view of its group's members as of the last applied entry.
+//!
+//! It tracks which members have sent messages, and which replicas were removed and may not know it yet.
+//! `worker::lifecycle` uses this to decide when to send notices that create or destroy replicas.
 
 use crate::limits::{
     DEPARTED_MAX, GONE_ASKS_MAX, GONE_INTERVAL, GONE_INTERVAL_MAX, LONELY_PATIENCE, STRANGERS_MAX,
@@ -8,31 +10,33 @@ use crate::types::{Instant, Membership, NodeId, ReplicaId};
 use raft_core::{Envelope, Message};
 use std::collections::BTreeMap;
 
-/// The members of a group, for one replica of it.
+/// One replica's view of the members of its group.
 #[derive(Debug)]
 pub(crate) struct Members {
-    /// That replica.
+    /// The ID of the local replica.
     id: ReplicaId,
     applied: Membership,
     home: Option<NodeId>,
     standing: Standing,
-    /// When it last heard anything.
+    /// The time at which the replica last received a message or asked whether it was removed.
     last_heard: Instant,
-    /// Members that said something to this replica: they need not be told that they are.
+    /// The members that need no `Contact` notice, because they have sent a message to this replica or can
+    /// never be created.
     heard: Vec<ReplicaId>,
-    /// Left the group, and are not known to be gone.
+    /// The replicas that were removed from the group and whose destruction is not confirmed yet.
     departed: BTreeMap<ReplicaId, Departed>,
-    /// Where replicas live that spoke to this one and are in no membership it knows: a log that lags may be asked
-    /// for its vote by a newer member.
+    /// The nodes of replicas that sent a message but are not in any known membership. For example, a newer
+    /// member may request the vote of a replica whose log lags.
     non_members: BTreeMap<ReplicaId, NodeId>,
 }
 
-/// A replica's part in the membership: asked for in every visit, and so not looked up there.
+/// The local replica's role in the applied membership. It is cached because every visit to the group needs
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     Outside,
     Learner,
-    /// Of either half, and no learner next.
+    /// A voter in either half of a joint configuration that is not about to become a learner.
     Voter,
 }
 
@@ -46,13 +50,13 @@ impl Standing {
     }
 }
 
-/// A replica that is no member any more, and may not know.
+/// A replica that was removed from the group and may not know it.
 #[derive(Clone, Copy, Debug)]
 struct Departed {
     node: NodeId,
-    /// How often it was told.
+    /// The number of `Gone` notices that were sent to the replica.
     asks: u32,
-    /// When it is to be told next.
+    /// The time at which the next `Gone` notice is due.
     next: Instant,
 }
 
@@ -64,7 +68,7 @@ impl Departed {
     }
 }
 
-/// Whether this may be the first that its receiver hears of a group.
+/// Returns `true` if `message` may be the first one that the receiving node gets for its group.
 pub(crate) fn may_be_first_contact(message: &Message) -> bool {
     matches!(
         message,
@@ -86,13 +90,16 @@ impl Members {
         }
     }
 
-    /// The membership, as applied.
+    /// Returns the membership as of the last applied entry.
     pub(crate) fn applied(&self) -> &Membership {
         &self.applied
     }
 
-    /// The state reflects this membership now. Who was in the one before and is not in this left for good: ids are never
-    /// used again. Absence alone says nothing: a replica that waits to be added is in none. True: this replica left.
+    /// Switches to the newly applied membership `next`, and returns `true` if it removes the local replica.
+    ///
+    /// A replica that was in the previous membership and is not in `next` has left permanently, because IDs
+    /// are never reused. Absence from `next` alone proves nothing, because a replica that waits to be added
+    /// is in no membership.
     pub(crate) fn follow(&mut self, next: Membership, now: Instant) -> bool {
         self.home = next.nodes.get(&self.id).copied().or(self.home);
         self.standing = Standing::of(self.id, &next);
@@ -110,17 +117,19 @@ impl Members {
         has_left
     }
 
-    /// The node this replica lives on, as the last membership said that had it; None: it was never a member.
+    /// Returns the local replica's node according to the last membership that contained it, or `None` if it
+    /// was never a member.
     pub(crate) fn home(&self) -> Option<NodeId> {
         self.home
     }
 
-    /// This replica is in the group.
+    /// Returns `true` if the applied membership contains the local replica.
     pub(crate) fn has_this(&self) -> bool {
         self.standing != Standing::Outside
     }
 
-    /// Remembers that `replica` spoke from `node`, so that it can be answered.
+    /// Remembers that the non-member `replica` sent a message from `node`, so that responses can be routed to
+    /// it.
     pub(crate) fn on_non_member(&mut self, replica: ReplicaId, node: NodeId) {
         if self.non_members.len() >= STRANGERS_MAX && !self.non_members.contains_key(&replica) {
             self.non_members.clear();
@@ -128,12 +137,12 @@ impl Members {
         self.non_members.insert(replica, node);
     }
 
-    /// The node of a replica that spoke and is no member.
+    /// Returns the node from which the non-member `replica` sent a message, if it is remembered.
     pub(crate) fn node_of_non_member(&self, replica: ReplicaId) -> Option<NodeId> {
         self.non_members.get(&replica).copied()
     }
 
-    /// A member spoke.
+    /// Records that a message from `replica` arrived.
     pub(crate) fn on_heard(&mut self, replica: ReplicaId, now: Instant) {
         self.last_heard = now;
         let is_news = !self.heard.contains(&replica) && !self.has_heard_all();
@@ -142,12 +151,13 @@ impl Members {
         }
     }
 
-    /// Every member spoke to this replica: nobody need be introduced.
+    /// Returns `true` if no other member needs a `Contact` notice.
     fn has_heard_all(&self) -> bool {
         self.heard.len() + 1 >= self.applied.nodes.len()
     }
 
-    /// Members to which these messages are the first that they need understand, and their nodes: each the only one on its node.
+    /// Returns the receivers of `messages` that need a `Contact` notice, with their nodes. These are members
+    /// that have never sent a message to this replica and that are the only member on their node.
     pub(crate) fn unheard(&self, messages: &[Envelope]) -> BTreeMap<ReplicaId, NodeId> {
         if self.has_heard_all() {
             return BTreeMap::new();
@@ -162,12 +172,12 @@ impl Members {
         homes.filter(|(_, node)| is_alone(*node)).collect()
     }
 
-    /// The node of a replica says that it is not there, and if `is_final` that it never will be. True when it was one that
-    /// left: it is known to be gone now.
+    /// Records that `node` does not host `replica`, and never will if `is_final`. Returns `true` if this
+    /// confirms the destruction of a removed replica.
     pub(crate) fn on_absent(&mut self, node: NodeId, replica: ReplicaId, is_final: bool) -> bool {
         if self.applied.nodes.get(&replica) == Some(&node) {
             self.heard.retain(|heard| *heard != replica);
-            // One that can never be there need not be introduced.
+            // A member that can never be created needs no `Contact` notice.
             self.heard.extend(is_final.then_some(replica));
             return false;
         }
@@ -176,7 +186,8 @@ impl Members {
         is_gone && self.departed.remove(&replica).is_some()
     }
 
-    /// Those that left and are to be told so now, by a leader.
+    /// Returns the removed replicas that are due for a `Gone` notice from the leader, and schedules their
+    /// next notice.
     pub(crate) fn ask_departed(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         let mut recipients = Vec::new();
         let due = self
@@ -191,19 +202,23 @@ impl Members {
         recipients
     }
 
-    /// When the first of them is to be told again.
+    /// Returns the time at which the next `Gone` notice to any removed replica is due.
     pub(crate) fn departed_at(&self) -> Option<Instant> {
         self.departed.values().map(|departed| departed.next).min()
     }
 
-    /// Whom a replica asks that hears nobody.
+    /// Returns the other members, which an isolated replica asks whether it was removed, and restarts the
+    /// timeout for asking again.
     pub(crate) fn ask_others(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         self.last_heard = now;
         let others = self.applied.nodes.iter().filter(|(id, _)| **id != self.id);
         others.map(|(id, node)| (*id, *node)).collect()
     }
 
-    /// Who has a state and no vote does not campaign when it hears nobody, and so would never hear that it left: when it asks.
+    /// Returns when the replica should ask whether it was removed, if it receives no message until then.
+    ///
+    /// Only a replica that has a state and no vote needs to ask. It never campaigns, so it would not learn of
+    /// its removal in any other way.
     pub(crate) fn membership_check_at(&self, has_state: bool) -> Option<Instant> {
         let has_no_vote = match self.standing {
             Standing::Voter => false,

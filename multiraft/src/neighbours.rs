@@ -1,18 +1,24 @@
-//! Which nodes hear each other. Every node sends each other one a small beat once an interval, whatever the number of groups.
-//! Groups that rest rely on these beats instead of heartbeats of their own (`raft_core`'s `resting.rs`). Safety never depends on
-//! them: votes, pledges and leases are each group's own.
+//! The failure detector, which tracks the nodes that this node can exchange messages with.
 //!
-//! * A node is **there** while its beats come and say that ours arrive, too. So a link that works in one direction only counts as
-//!   lost on both sides. Silence is counted in beats of our own, not by the clock: a process that stood still does not take the
-//!   others for lost.
-//! * A beat speaks for all workers of its node: it leaves only if each of them has taken a turn lately. So a worker that hangs,
-//!   on its disk for instance, loses the groups that it leads, as it would without any rest.
-//! * Followers of a leader on another node hear when that node was lost, if only for a moment, when it started anew, and when a
-//!   replica that led ended there (`breaks`). In each case their leader may be gone, and no message of the group would tell them.
-//! * A node is watched from the first time that a group wants to rest with it, or from its first beat, until the process ends.
-//!   Beats still go to a node that is lost, so that its return is noticed.
+//! Every node sends each other node one small *beat*, or node heartbeat, per interval, however many groups
+//! they share. Quiescent groups rely on these beats instead of their own heartbeats (see `resting.rs` in
+//! `raft_core`). Safety never depends on beats, because each group has its own votes, lease promises and
+//! leases.
 //!
-//! [`Liveness`] decides; [`Neighbours`] is what the workers and those who deliver frames share of it.
+//! * A node is **up** while its beats arrive and acknowledge ours. So a link that works in only one direction
+//!   counts as down on both sides. Silence is measured in our own beats and not by the clock, so a process
+//!   that was paused does not conclude that the others are down.
+//! * A beat stands for all workers of its node, and is sent only if each of them has run a turn recently. So
+//!   a worker that hangs, for example on its disk, loses the groups that it leads, just as it would without
+//!   quiescence.
+//! * Followers are notified when their leader's node was down, however briefly, when it restarted, and when a
+//!   leader replica stopped on it (`breaks`). In each case their leader may be gone, and no message of the
+//!   group would reveal that.
+//! * A node is monitored from its first beat, or from the first time that a group wants to quiesce with it,
+//!   until the process exits. Beats are still sent to a node that is down, so that its return is noticed.
+//!
+//! [`Liveness`] holds the logic. [`Neighbours`] shares it between the workers and the threads that deliver
+//! frames.
 
 use crate::types::{Instant, NodeId};
 use raft_core::Options;
@@ -21,35 +27,38 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// What a node tells another, once an interval.
+/// The node heartbeat that a node sends to each other node once per interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Beat {
-    /// A number that no other start of the node has.
+    /// A number that is unique to this start of the sending node.
     pub incarnation: u64,
-    /// How often the followers of its leaders had to look again since.
+    /// The number of times since the sender started that one of its leaders stopped, so that quiescent
+    /// followers had to check their leader.
     pub breaks: u64,
-    /// Counts its beats.
+    /// The sequence number of this beat.
     pub number: u64,
-    /// The receiver's last beat that it heard: incarnation and number.
+    /// The incarnation and sequence number of the last beat that the sender received from the receiver.
     pub heard: Option<(u64, u64)>,
 }
 
-/// Whether a node is there, and how often it was lost.
+/// The liveness of one other node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// Beats come and go.
+    /// Whether the node is up, which means that beats arrive in both directions.
     pub is_there: bool,
-    /// How often whoever relied on it had to look again.
+    /// The number of times that the node went down, restarted or stopped a leader. The groups that rely on it
+    /// must check their peers after each.
     pub losses: u64,
 }
 
-/// What a node knows of the others. Sans-IO.
+/// The state of the failure detector of one node. It performs no I/O.
 #[derive(Debug)]
 pub struct Liveness {
     incarnation: u64,
     breaks: u64,
     number: u64,
-    /// Beats of our own without one of theirs: more, and they are lost.
+    /// The number of beats that this node may send without receiving one from a peer. After more, the peer
+    /// counts as down.
     patience: u64,
     nodes: BTreeMap<NodeId, Neighbour>,
 }
@@ -57,18 +66,19 @@ pub struct Liveness {
 #[derive(Debug, Default)]
 struct Neighbour {
     presence: Presence,
-    /// Its last beat.
+    /// The last beat that arrived from the node.
     last: Beat,
-    /// Its incarnation before: what still comes from there is of the past.
+    /// The node's previous incarnation. Beats that still arrive from it are stale.
     before: u64,
-    /// Our number when that came.
+    /// Our own beat number at the time when the node's last beat arrived.
     heard_at: u64,
-    /// Our last beat that it heard.
+    /// The number of our last beat that the node has acknowledged.
     echoed: u64,
 }
 
 impl Liveness {
-    /// Nobody is known. `patience` is the number of beats that may be missing.
+    /// Creates a detector that monitors no nodes yet. `patience` is the number of beats that a node may miss
+    /// before it counts as down.
     pub fn new(incarnation: u64, patience: u64) -> Liveness {
         Liveness {
             incarnation,
@@ -79,19 +89,21 @@ impl Liveness {
         }
     }
 
-    /// Beats go to this node from now on.
+    /// Starts monitoring `node` and sending beats to it.
     pub fn watch(&mut self, node: NodeId) {
         self.nodes.entry(node).or_default();
     }
 
-    /// An interval is over: who was silent for too long is lost. The beats that are due.
+    /// Advances by one interval, and returns the beats to send. Nodes that have been silent for too long are
+    /// marked as down.
     pub fn beat(&mut self) -> Vec<(NodeId, Beat)> {
         self.number += 1;
         let (number, patience) = (self.number, self.patience);
         for neighbour in self.nodes.values_mut() {
             if !neighbour.is_heard(number, patience) {
                 neighbour.lose();
-                neighbour.before = 0; // what was taken for the past may be the present
+                // The incarnation that was treated as stale may in fact be the current one.
+                neighbour.before = 0;
             }
         }
         let beat = |(node, neighbour): (&NodeId, &Neighbour)| {
@@ -107,7 +119,7 @@ impl Liveness {
         self.nodes.iter().map(beat).collect()
     }
 
-    /// A beat came, perhaps late, or for the second time.
+    /// Records a beat from node `from`. Delayed and duplicate beats are ignored.
     pub fn on_beat(&mut self, from: NodeId, beat: Beat) {
         let neighbour = self.nodes.entry(from).or_default();
         let last = neighbour.last;
@@ -134,12 +146,13 @@ impl Liveness {
         neighbour.presence.is_there = neighbour.is_heard(self.number, self.patience);
     }
 
-    /// A leader ended here, and its followers may rest: they hear of it with the next beats.
+    /// Records that a leader has stopped on this node. The next beats report this, which wakes its quiescent
+    /// followers.
     pub fn interrupt(&mut self) {
         self.breaks += 1;
     }
 
-    /// The others.
+    /// Returns the monitored nodes and their liveness, sorted by ID.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, Presence)> + '_ {
         self.nodes
             .iter()
@@ -148,7 +161,9 @@ impl Liveness {
 }
 
 impl Neighbour {
-    /// It speaks, and says that it hears us. What it heard is a beat of its own and a way older than what it says.
+    /// Returns `true` if the node has recently sent a beat that acknowledges a recent beat of ours. The
+    /// acknowledgement may be twice as old, because it lags by one of the node's intervals plus the transit
+    /// time.
     fn is_heard(&self, number: u64, patience: u64) -> bool {
         self.echoed > 0 && self.heard_at + patience >= number && self.echoed + 2 * patience >= number
     }
@@ -159,7 +174,7 @@ impl Neighbour {
     }
 }
 
-/// The neighbours of a node, as its workers share them: each looks around once an interval.
+/// The failure detector that all workers of a node share. Each worker polls it once per heartbeat interval.
 pub struct Neighbours {
     interval: Duration,
     shared: Mutex<Shared>,
@@ -167,26 +182,32 @@ pub struct Neighbours {
 
 struct Shared {
     liveness: Liveness,
-    /// When the next beats are due.
+    /// The time at which the next beats are due.
     due: Instant,
-    /// Our number when each worker looked last.
+    /// For each worker, this node's beat number at the time of the worker's last poll.
     looked: Vec<u64>,
 }
 
-/// What a worker sees when it looks around.
+/// The liveness update that a worker gets from [`Neighbours::look`].
 #[derive(Debug, Default)]
 pub struct Sight {
-    /// When to look again.
+    /// The time at which the worker should poll again.
     pub due: Instant,
-    /// Beats for it to send.
+    /// The beats that the worker must send, each with its receiver.
     pub beats: Vec<(NodeId, Beat)>,
-    /// Everybody who is watched.
+    /// All monitored nodes and their liveness, sorted by ID.
     pub nodes: Vec<(NodeId, Presence)>,
 }
 
 impl Neighbours {
-    /// For a node with so many workers. Beats are as frequent as heartbeats, and a node is lost after the silence after which
-    /// the first follower would campaign.
+    /// Creates the failure detector for a node with `workers` workers.
+    ///
+    /// Beats are sent at the heartbeat interval. A node counts as down after the minimum election timeout,
+    /// when the first follower would campaign.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `options.heartbeat_interval` is zero.
     pub fn new(incarnation: u64, workers: usize, options: &Options) -> Neighbours {
         let interval = options.heartbeat_interval;
         let patience = options.election_timeout_min.as_nanos() / interval.as_nanos();
@@ -201,22 +222,27 @@ impl Neighbours {
         }
     }
 
-    /// A beat came from `from`, as the transport authenticated it.
+    /// Records a beat from node `from`, as authenticated by the transport.
     pub fn on_beat(&self, from: NodeId, beat: Beat) {
         self.lock().liveness.on_beat(from, beat);
     }
 
-    /// See [`Liveness::watch`].
+    /// Starts monitoring `node`. See [`Liveness::watch`].
     pub fn watch(&self, node: NodeId) {
         self.lock().liveness.watch(node);
     }
 
-    /// See [`Liveness::interrupt`].
+    /// Records that a leader has stopped on this node. See [`Liveness::interrupt`].
     pub fn interrupt(&self) {
         self.lock().liveness.interrupt();
     }
 
-    /// Worker `worker` looks around. The first one of an interval takes the beats with it.
+    /// Returns the current liveness of all nodes to the worker with index `worker`. The first worker that
+    /// polls in an interval also gets the beats to send.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `worker` is not below the number of workers that was passed to [`new`](Self::new).
     pub fn look(&self, worker: usize, now: Instant) -> Sight {
         let mut shared = self.lock();
         let mut beats = Vec::new();
@@ -238,7 +264,9 @@ impl Neighbours {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().expect("nobody panics while it looks")
+        self.shared
+            .lock()
+            .expect("no thread panics while it holds the lock")
     }
 }
 

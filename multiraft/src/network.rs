@@ -1,25 +1,29 @@
-//! The contract of the network between nodes. Implemented by transport-quic, by `testing::MemNetwork` and by the simulator.
+//! The contract of the network between nodes. It is implemented by transport-quic, by `testing::MemNetwork`
+//! and by the simulator.
 
 use crate::bulk::{Bulk, BulkHandle, refuse_bulk};
 use crate::types::NodeId;
 pub use crate::wire::frame::{Frame, Lane};
 use std::sync::Arc;
 
-/// A frame on its way to a node.
+/// A frame to send, with its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// The receiver.
+    /// The receiving node.
     pub to: NodeId,
-    /// The lane.
+    /// The lane on which the frame travels.
     pub lane: Lane,
-    /// The bytes.
+    /// The frame to send.
     pub frame: Frame,
 }
 
-/// Best effort: may drop, delay, duplicate and (across lanes or reconnects) reorder frames. Never blocks, never
-/// corrupts. Shared: the worker sends from its turn, the store's completion sink sends what waited for an fsync.
+/// A best-effort network between nodes.
+///
+/// It may drop, delay and duplicate frames, and may reorder them across lanes or reconnects. It must never
+/// block or corrupt a frame. It is shared between threads, because the worker sends during its turn, and the
+/// store's completion sink sends the frames that waited for an fsync.
 pub trait RaftNetwork: Send + Sync {
-    /// Sends, or drops when the node's queue is full or no link is up.
+    /// Queues a frame for sending. Drops it if the queue for its node is full or there is no link.
     fn send(&self, outgoing: Outgoing);
 
     /// Returns how many more bytes of entries should be queued for `to` now, or `None` if the network does not limit
@@ -29,16 +33,16 @@ pub trait RaftNetwork: Send + Sync {
         None
     }
 
-    /// True where every receiver is in this process: then nothing is encoded, frames have [`Frame::contents`] in place of
-    /// chunks. Asked once, when the worker is made.
+    /// Returns `true` if every receiver is in this process. Frames are then not encoded, and carry
+    /// [`Frame::contents`] instead of chunks. Called once, when the worker is created.
     fn is_in_process(&self) -> bool {
         false
     }
 
-    /// Opens a bulk stream beside the lanes; see [`bulk`](crate::bulk). Returns at once. How many may be open is the
-    /// network's to say: one too many ends as not sent.
+    /// Opens a [bulk stream](crate::bulk) and returns at once. The network decides how many streams may be
+    /// open, and reports `BulkOutcome::NotSent` for any beyond that limit.
     fn send_bulk(&self, bulk: Bulk) -> BulkHandle {
-        refuse_bulk(bulk, "this network has no bulk streams")
+        refuse_bulk(bulk, "this network does not support bulk streams")
     }
 }
 

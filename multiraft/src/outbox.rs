@@ -1,4 +1,4 @@
-//! Folds the messages of all groups to one node into one frame per lane.
+//! Combines the messages of all groups into one frame per node and lane.
 
 use crate::limits::FRAME_BYTES_SOFT;
 use crate::neighbours::Beat;
@@ -7,14 +7,15 @@ use crate::types::{GroupId, NodeId, ReplicaId};
 use crate::wire::{Contents, FrameEncoder, GroupMessage, Notice, beat_frame, lane_of};
 use raft_core::Envelope;
 
-/// Open frames by receiver, and those that are already full.
+/// The outgoing frames that are being filled, and those that are already full.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    /// By receiver and lane. They are few.
+    /// The frames that are being filled, sorted by receiver and lane. A vector suffices because there are
+    /// few.
     open: Vec<Open>,
     full: Vec<Outgoing>,
     is_short: bool,
-    /// Nothing is encoded.
+    /// Whether the network is in-process, so that messages are not encoded.
     is_in_process: bool,
 }
 
@@ -23,9 +24,10 @@ struct Open {
     to: NodeId,
     lane: Lane,
     encoder: FrameEncoder,
-    /// In its place, where nothing is encoded.
+    /// The unencoded messages, which are used instead of `encoder` on an in-process network.
     contents: Contents,
-    /// How many messages the last one had: the next one will have about as many, and its room need not grow by and by.
+    /// The number of messages in the previous frame. The next frame reserves this capacity, because it will
+    /// have about as many.
     usual: usize,
 }
 
@@ -37,7 +39,8 @@ impl Outbox {
         }
     }
 
-    /// Adds the messages of one group. Returns how many had no node to go to: nobody knows the receiver any more.
+    /// Adds the messages of one group. Returns how many were dropped because `node_of` does not know their
+    /// receiver.
     pub(crate) fn fold(
         &mut self,
         group: GroupId,
@@ -54,7 +57,7 @@ impl Outbox {
         unroutable
     }
 
-    /// Adds a notice to `to`.
+    /// Adds a notice for node `to`.
     pub(crate) fn notify(&mut self, to: NodeId, notice: &Notice) {
         let is_in_process = self.is_in_process;
         let open = self.open(to, Lane::Control);
@@ -65,7 +68,7 @@ impl Outbox {
         self.close_full(to, Lane::Control);
     }
 
-    /// Adds a beat to `to`: a frame of its own.
+    /// Adds a node heartbeat for node `to`, in a frame of its own.
     pub(crate) fn beat(&mut self, to: NodeId, beat: Beat) {
         let contents = Contents {
             beat: Some(Box::new(beat)),
@@ -80,12 +83,13 @@ impl Outbox {
         self.full.push(Outgoing { to, lane, frame });
     }
 
-    /// Whether frames closed from now on say that this node is short of disk space.
+    /// Sets whether the frames that are closed from now on report that this node is short of disk space.
     pub(crate) fn set_short(&mut self, is_short: bool) {
         self.is_short = is_short;
     }
 
-    /// Closes all frames; by node, control lane first.
+    /// Closes and returns all frames. Full frames come first. The others follow by node, with the control
+    /// lane first.
     pub(crate) fn take_frames(&mut self) -> impl Iterator<Item = Outgoing> + '_ {
         let is_short = self.is_short;
         let begun = self.open.iter_mut().filter(|open| !open.is_empty());

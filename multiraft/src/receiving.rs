@@ -1,6 +1,11 @@
-//! Snapshots on their way into a node: the receiving end of their streams. It asks the group's worker before it takes
-//! bytes, has the store stage them, and hands the whole to the worker; the sender hears when it is installed.
-//! [`Snapshots`] runs on the network's threads, and blocks them; [`Incoming`] is the same step by step, and never waits.
+//! Receives the snapshot streams that other nodes send.
+//!
+//! The receiver first asks the group's worker whether it wants the snapshot. It then lets the store stage the
+//! data, and passes the staged snapshot to the worker. The sender gets its response when the snapshot is
+//! installed.
+//!
+//! As a [`BulkSink`], [`Snapshots`] runs on the network's threads and blocks them while it waits for the
+//! worker. [`Incoming`] offers the same steps one at a time, and never waits for the worker.
 
 use crate::bulk::{BulkReceiver, BulkSink};
 use crate::event::Event;
@@ -16,19 +21,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
-/// Finds the inbox of the worker that owns a group.
+/// A function that returns the inbox of the worker that owns a group.
 pub type Way = Arc<dyn Fn(GroupId) -> InboxSender + Send + Sync>;
 
-/// Takes the snapshots that other nodes send to the groups of this one.
+/// The receiver for all snapshots that other nodes send to this node's groups.
 pub struct Snapshots {
     staging: Arc<dyn SnapshotStaging>,
     way: Way,
-    /// One clone per snapshot under way.
+    /// A reference count of the snapshots in progress, each of which holds one clone.
     places: Arc<()>,
 }
 
 impl Snapshots {
-    /// They are staged by `staging` and handed to the workers at the end of `way`.
+    /// Creates a receiver that stages snapshots with `staging`, and passes each to the worker that `way`
+    /// returns for its group.
     pub fn new(staging: Arc<dyn SnapshotStaging>, way: Way) -> Snapshots {
         Snapshots {
             staging,
@@ -51,13 +57,18 @@ impl BulkSink for Snapshots {
 }
 
 impl Snapshots {
-    /// A stream begins whose owner waits for nothing: it asks [`Question::poll`] when it likes. An error refuses the
-    /// stream.
+    /// Starts receiving a stream without blocking. The caller drives the returned [`Incoming`], and checks
+    /// for the worker's responses with [`Question::poll`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for rejecting the stream if `header` is malformed, or if [`SNAPSHOTS_IN_MAX`]
+    /// snapshots are already being received.
     pub fn admit(&self, from: NodeId, header: &Bytes) -> Result<Incoming, String> {
         let address = wire::decode_address(header).map_err(|error| error.to_string())?;
         let place = Arc::clone(&self.places);
         if Arc::strong_count(&place) > SNAPSHOTS_IN_MAX + 1 {
-            return Err("too many snapshots are being taken".to_owned());
+            return Err("too many snapshots are being received at once".to_owned());
         }
         Ok(Incoming {
             node: from,
@@ -70,8 +81,12 @@ impl Snapshots {
     }
 }
 
-/// One snapshot that is being taken: its first piece becomes a question to the worker; once that is answered well,
-/// [`Incoming::welcome`], the other pieces, and [`Incoming::arrive`], which is a question again. Dropped: forgotten.
+/// One snapshot that is being received. Dropping it discards the snapshot.
+///
+/// 1. Pass the first piece to [`Incoming::take`], which returns a [`Question`] to the worker.
+/// 2. When the worker has accepted the offer, call [`Incoming::welcome`].
+/// 3. Pass the remaining pieces to [`Incoming::take`].
+/// 4. Call [`Incoming::arrive`], whose [`Question`] is answered when the snapshot is installed.
 pub struct Incoming {
     node: NodeId,
     address: Address,
@@ -82,11 +97,11 @@ pub struct Incoming {
 }
 
 enum Stage {
-    /// The head is still to come.
+    /// The first piece, which holds the snapshot's head, has not arrived yet.
     Head,
-    /// The worker was asked.
+    /// The snapshot was offered to the worker, and staging has not started.
     Asked(SnapshotHead),
-    /// It is news: rows come.
+    /// The worker has accepted the offer, and the data is being staged.
     Body(SnapshotHead, Box<dyn SnapshotWriter>),
 }
 
@@ -96,12 +111,15 @@ impl fmt::Debug for Incoming {
     }
 }
 
-/// What the group's worker was asked about a snapshot, and will answer in a turn.
+/// A pending response about a snapshot from the group's worker, which responds in one of its turns.
 #[derive(Debug)]
 pub struct Question(Receiver<Verdict>);
 
 impl Question {
-    /// The worker's answer, which is what the sender hears of an arrival; an error refuses the stream. None: not yet.
+    /// Returns the worker's response, or `None` if there is none yet.
+    ///
+    /// After [`Incoming::arrive`], the bytes are the response for the sender. An error is the reason for
+    /// rejecting the stream.
     pub fn poll(&self) -> Option<Result<Bytes, String>> {
         match self.0.try_recv() {
             Ok(verdict) => Some(verdict.map(wire::encode_position)),
@@ -117,19 +135,27 @@ impl Question {
     }
 }
 
-const NO_ANSWER: &str = "the group's worker gives no answer";
+const NO_ANSWER: &str = "the group's worker did not respond";
 
 impl Incoming {
-    /// The next piece. After the first there is a question, and no more pieces are taken before
-    /// [`Incoming::welcome`]. An error refuses the stream.
+    /// Consumes the next piece. The first piece returns a [`Question`], and no further piece is accepted
+    /// until [`Incoming::welcome`] is called.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for rejecting the stream if the head is invalid, if a piece arrives before
+    /// `welcome`, or if the store rejects the piece.
     pub fn take(&mut self, piece: Bytes) -> Result<Option<Question>, String> {
         match &mut self.stage {
             Stage::Body(_, writer) => writer.piece(piece).map(|()| None),
-            Stage::Asked(_) => Err("a piece before the answer".to_owned()),
+            Stage::Asked(_) => Err("snapshot data arrived before the snapshot was accepted".to_owned()),
             Stage::Head => {
                 let head = wire::decode_head(&piece).map_err(|error| error.to_string())?;
                 if head.snapshot.term > self.address.term {
-                    return Err(format!("{} is of a later term than its leader", head.snapshot));
+                    return Err(format!(
+                        "invalid snapshot: its last entry {} has a later term than its sender",
+                        head.snapshot
+                    ));
                 }
                 let question = self.offer(&head);
                 self.stage = Stage::Asked(head);
@@ -138,20 +164,33 @@ impl Incoming {
         }
     }
 
-    /// The worker wants it: the store makes room. An error refuses the stream.
+    /// Starts staging the snapshot in the store. Call this when the worker has accepted the offer.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for rejecting the stream if the store cannot stage the snapshot now, or if no offer
+    /// is pending.
     pub fn welcome(&mut self) -> Result<(), String> {
         let writer = self.staging.stage_for(self.address.group)?;
         self.stage = match std::mem::replace(&mut self.stage, Stage::Head) {
             Stage::Asked(head) => Stage::Body(head, writer),
-            Stage::Head | Stage::Body(..) => return Err("nobody was asked".to_owned()),
+            Stage::Head | Stage::Body(..) => {
+                return Err("cannot stage the snapshot: no offer is pending".to_owned());
+            }
         };
         Ok(())
     }
 
-    /// All pieces have come: they are staged, durably, and the worker is told. An error refuses the whole.
+    /// Completes the staging after the last piece, waits until it is durable, and passes the snapshot to the
+    /// worker.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for rejecting the snapshot if staging has not started, or if the store cannot
+    /// complete it.
     pub fn arrive(self) -> Result<Question, String> {
         let Stage::Body(head, writer) = self.stage else {
-            return Err("a snapshot without a head".to_owned());
+            return Err("the snapshot stream ended before its head was accepted".to_owned());
         };
         let staged = writer.finish()?;
         let (reply, answer) = sync_channel(1);
@@ -166,7 +205,7 @@ impl Incoming {
         Ok(Question(answer))
     }
 
-    /// Asks the worker whether it wants what this head speaks of.
+    /// Asks the worker whether it wants the snapshot that `head` describes.
     fn offer(&self, head: &SnapshotHead) -> Question {
         let (reply, answer) = sync_channel(1);
         self.worker

@@ -1,62 +1,69 @@
-//! What one turn may still take, so that nothing fills up: the log keeps a reserve for hard states and births, the memtables and
-//! the disk have a bound. Decides who is refused and why; the storage says what is full.
+//! Admission control, which keeps a turn from overfilling the log, the memtables or the disk.
 //!
-//! * A proposal that does not fit is refused as `Overloaded`: a checkpoint will make room.
-//! * A proposal that grows the state is refused as `NoSpace` while this node is short of disk space, or while so many others are
-//!   that a quorum would have to be among them. What shrinks the state still works. To know of the others, each node that is
-//!   short says so in every frame. A leader that looked at its own disk alone would fill those of its followers; one that stopped
-//!   for any short node would stop for a single one.
-//! * An append whose commands do not fit here is dropped, as the network may. Its leader sends it again, one append a heartbeat,
-//!   until there is room. A follower that took everything would fill the reserve that its elections need as soon as a checkpoint
-//!   stalls. An append with a command that this node's log can never take is dropped, too: the replica stays behind, but the
-//!   process lives.
-//! * The last entry of a turn may take more memory than is left. A worker's share may be smaller than one entry, and then no checkpoint
-//!   would ever make room for it.
+//! The storage reports its free capacity, and this module decides which proposals and appends are refused.
+//! The log keeps a reserve for hard states and for the creation of replicas.
 //!
-//! Entries without a command (a new leader's first, membership changes) are never refused: the reserve is for them.
+//! * A proposal that does not fit is refused with `Overloaded`, because a checkpoint will free capacity.
+//! * A proposal that grows the state is refused with `NoSpace` while this node is short of disk space, or
+//!   while every quorum includes a node that is. Commands that shrink the state are still accepted. A node
+//!   that is short of space reports this in every frame. A leader that checked only its own disk would fill
+//!   the disks of its followers, and one that stopped for any such node would let a single node block the
+//!   group.
+//! * An append whose commands do not fit is dropped, as if the network had lost it. The leader resends one
+//!   append per heartbeat until there is capacity. A follower that accepted everything would fill the reserve
+//!   that its elections need as soon as a checkpoint stalls. An append with a command that is too large for
+//!   this node's log is dropped, too. The replica then stays behind, but the process keeps running.
+//! * The last entry of a turn may use more memory than is left. A worker's share may be smaller than one
+//!   entry, and no checkpoint would then ever free enough for it.
+//!
+//! Entries without a command, such as a new leader's first entry and membership changes, are never refused.
+//! The reserve exists for them.
 
 use crate::limits::ENTRY_ROOM_OVERHEAD;
 use crate::types::{Entry, Instant, Membership, NodeId, Payload, Refusal, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Slight growth for a majority that is short of space may take one part in this many of the room in the log.
+/// While a majority is short of disk space, commands that grow the state slightly may use `1 / RATION_SHARE`
+/// of the free log space in total.
 const RATION_SHARE: u64 = 128;
 
-/// What a store still takes from one worker.
+/// The capacity that a store has left for one worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// Bytes of entries that fit into the log before its reserve.
+    /// The bytes of entries that fit into the log without using its reserve.
     pub log_bytes: u64,
-    /// Bytes by which the applied state may grow in memory. One entry may go beyond it.
+    /// The bytes by which the applied state may grow in memory. One entry may exceed this.
     pub memory_bytes: u64,
-    /// Space on disk.
+    /// The level of free disk space.
     pub space: Space,
 }
 
-/// How much space there is on disk.
+/// The level of free disk space on a node, from most to least.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
-    /// Enough.
+    /// There is enough space.
     #[default]
     Ample,
-    /// The state must not grow any more: leaders refuse it.
+    /// The state must not grow further. Leaders refuse commands that grow it.
     Short,
-    /// It must not grow whoever asks: followers leave it, too. What is left is for what shrinks it.
+    /// Followers also drop appends that grow the state. The remaining space is reserved for commands that
+    /// shrink it.
     Low,
-    /// Not even what shrinks the state can be written out: only hard states and the like are taken.
+    /// Not even commands that shrink the state can be written. Only hard states and similar records are
+    /// accepted.
     Gone,
 }
 
 impl Room {
-    /// No bound at all.
+    /// Unlimited capacity.
     pub const UNBOUNDED: Room = Room {
         log_bytes: u64::MAX,
         memory_bytes: u64::MAX,
         space: Space::Ample,
     };
 
-    /// Nothing more until a checkpoint made room.
+    /// No capacity until a checkpoint frees some.
     pub const NONE: Room = Room {
         log_bytes: 0,
         memory_bytes: 0,
@@ -64,35 +71,39 @@ impl Room {
     };
 }
 
-/// What was refused, by reason. Proposals were answered so; appends were dropped and come again.
+/// The number of refusals for lack of capacity, by reason. A refused proposal is answered with an error. A
+/// refused append is dropped, and the leader sends it again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Refusals {
-    /// Proposals: too much waits already.
+    /// The number of requests that were refused because too many were pending.
     pub waiting: u64,
-    /// Proposals: the log is full up to its reserve.
+    /// The number of proposals that were refused because the log was full up to its reserve.
     pub log: u64,
-    /// Proposals: the memtables are full.
+    /// The number of proposals that were refused because the memtables were full.
     pub memory: u64,
-    /// Proposals: disk space is short, here or on too many other nodes.
+    /// The number of proposals that were refused because disk space was short on this node or on too many
+    /// others.
     pub space: u64,
-    /// Proposals: larger than the log can ever take.
+    /// The number of proposals that were refused because they exceeded the maximum payload size.
     pub too_large: u64,
-    /// Appends: the log is full up to its reserve, or the memtables are.
+    /// The number of appends that were refused because the memtables were full, or the log was full up to its
+    /// reserve.
     pub appends_full: u64,
-    /// Appends: there is no disk space.
+    /// The number of appends that were refused for lack of disk space.
     pub appends_space: u64,
-    /// Appends: an entry is larger than the log can ever take.
+    /// The number of appends that were refused because an entry exceeded the maximum payload size.
     pub appends_too_large: u64,
 }
 
-/// What this turn may take.
+/// The capacity that is left for proposals and appends in the current turn.
 #[derive(Debug)]
 pub(crate) struct Allowance {
     room: Room,
-    /// Nodes that said they are short of space, and until when that counts.
+    /// The nodes that reported being short of disk space, each with the time at which its report expires.
     short: BTreeMap<NodeId, Instant>,
-    /// The log bytes of slight growth that were sent to a majority that is short of space, since a node last recovered.
+    /// The log bytes of slightly growing commands that were admitted while a majority was short of disk
+    /// space. Reset when a node recovers.
     rationed_bytes: u64,
     pub(crate) refusals: Refusals,
 }
@@ -109,7 +120,8 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    /// A turn begins.
+    /// Starts a turn with the capacity that the store reported, and discards expired reports of low disk
+    /// space.
     pub(crate) fn begin(&mut self, now: Instant, room: Room) {
         self.room = room;
         let before = self.short.len();
@@ -119,17 +131,19 @@ impl Allowance {
         }
     }
 
-    /// Whether other nodes should hear that this one is short of space.
+    /// Returns `true` if this node is short of disk space, which its frames must then report.
     pub(crate) fn is_short(&self) -> bool {
         self.room.space > Space::Ample
     }
 
-    /// A node says that it is short of space. It says so in every frame, so silence means that it no longer is.
+    /// Records that `node` is short of disk space. The report expires after `patience`, because a node
+    /// repeats it in every frame while the shortage lasts.
     pub(crate) fn on_short(&mut self, node: NodeId, now: Instant, patience: Duration) {
         self.short.insert(node, now + patience);
     }
 
-    /// A proposal of `bytes` that may let the state grow by `growth` bytes.
+    /// Reserves capacity for a proposal of `bytes` that may grow the state by `growth` bytes, or returns the
+    /// reason to refuse it.
     pub(crate) fn admit_proposal(
         &mut self,
         membership: &Membership,
@@ -175,7 +189,8 @@ impl Allowance {
         Ok(())
     }
 
-    /// How many of an append's entries are taken, from the first one on. `growth` is the state machine's.
+    /// Reserves capacity for the longest prefix of an append's `entries` that fits, and returns its length.
+    /// `growth` is `StateMachine::growth`.
     pub(crate) fn append(
         &mut self,
         entries: &[Entry],
@@ -203,7 +218,9 @@ impl Allowance {
         entries.len()
     }
 
-    /// What was just admitted writes so much anew. It is taken in any case, or with little memory it never would be; others wait.
+    /// Deducts the memory for the `bytes` of existing data that an admitted proposal rewrites. This never
+    /// refuses that proposal, which might otherwise never fit into a small memory budget. Later proposals are
+    /// refused instead.
     pub(crate) fn rewrite(&mut self, bytes: u64) {
         self.room.memory_bytes = self.room.memory_bytes.saturating_sub(bytes);
     }
@@ -213,7 +230,7 @@ impl Allowance {
         self.room.memory_bytes = self.room.memory_bytes.saturating_sub(memory);
     }
 
-    /// Whether every quorum needs a node that is short of space.
+    /// Returns `true` if every quorum of `membership` includes a node that is short of disk space.
     fn too_many_are_short(&self, membership: &Membership) -> bool {
         let is_short = |id: &&ReplicaId| {
             let node = membership.nodes.get(id);
@@ -225,7 +242,7 @@ impl Allowance {
     }
 }
 
-/// Bytes in the log and in memory.
+/// Returns the bytes that a command occupies in the log and in memory.
 fn cost(bytes: usize, growth: u64) -> (u64, u64) {
     let log = bytes as u64 + ENTRY_ROOM_OVERHEAD;
     (log, growth.max(bytes as u64) + ENTRY_ROOM_OVERHEAD)

@@ -1,48 +1,51 @@
-//! Fairness between groups that share a bound: a queue, a worker's waiting requests, or their bytes.
+//! Fairness between groups that share a limit, such as the length of a queue, a worker's pending requests, or
+//! their bytes.
 //!
-//! A group may hold any part while there is plenty. When a bound is nearly reached, a group that holds more than [`GREED`] times
-//! what is left gets no more until some of its own is answered. So one flooded or stalled group takes four fifths at most, and
-//! several of them never take the last of it: a group that holds nothing is refused only when nothing is left at all. Who holds
-//! how much of a queue is counted only once the queue is nearly full.
+//! A group may hold any share while there is plenty of capacity. Near the limit, a group that holds more than
+//! [`GREED`] times the remaining capacity gets no more until some of its requests are answered. So one
+//! flooded or stalled group takes at most four fifths, and several of them never take everything. A group
+//! that holds nothing is refused only when no capacity is left at all. The shares of a queue are counted only
+//! once it is nearly full.
 //!
-//! The room in log and memtables is not divided: it comes back with every checkpoint.
+//! The capacity of the log and the memtables is not divided, because every checkpoint restores it.
 
 use crate::limits::GREED;
 use crate::types::GroupId;
 use std::collections::BTreeMap;
 
-/// Whether a holder of `own`, of the `used` out of `max`, may have more.
+/// Returns `true` if a group that holds `own` may get more, when all groups together hold `used` out of
+/// `max`.
 pub(crate) fn is_fair(own: usize, used: usize, max: usize) -> bool {
     own <= GREED.saturating_mul(max.saturating_sub(used))
 }
 
-/// Whether anybody could hold so much that it matters who does.
+/// Returns `true` if so much of `max` is `used` that one group could exceed its fair share.
 pub(crate) fn is_tight(used: usize, max: usize) -> bool {
     !is_fair(used, used, max)
 }
 
-/// What each group holds of a queue: counted only once the queue is nearly full.
+/// Each group's share of a queue. The shares are counted only once the queue is nearly full.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     groups: BTreeMap<GroupId, Share>,
 }
 
-/// What one group holds.
+/// The requests that one group has in a queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Share {
-    /// Requests of each class.
+    /// The number of reads and the number of proposals.
     pub(crate) requests: [usize; 2],
-    /// Their bytes.
+    /// The total bytes of the group's queued requests.
     pub(crate) bytes: usize,
 }
 
 impl Shares {
-    /// What the group holds.
+    /// Returns the share that `group` holds.
     pub(crate) fn of(&self, group: GroupId) -> Share {
         self.groups.get(&group).copied().unwrap_or_default()
     }
 
-    /// One more request of a class.
+    /// Adds one request of the given class and size to the share of `group`.
     pub(crate) fn add(&mut self, group: GroupId, class: usize, bytes: usize) {
         let share = self.groups.entry(group).or_default();
         share.requests[class] += 1;
@@ -54,7 +57,8 @@ impl Shares {
 mod tests {
     use super::*;
 
-    /// Groups that take whatever they get, in turns, until nobody gets more.
+    /// Lets `hogs` groups take one unit each in rotation until all are refused, and returns how much each
+    /// holds.
     fn taken_by(hogs: usize, max: usize) -> Vec<usize> {
         let mut held = vec![0; hogs];
         loop {

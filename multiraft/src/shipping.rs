@@ -1,5 +1,7 @@
-//! Snapshots on their way out of one worker: which are ordered, which are being sent, and that no more are than may be.
-//! The stream's source runs on the network's threads and comes back as an event.
+//! Queues the snapshots that one worker sends, and limits how many are sent at a time.
+//!
+//! The source of each stream runs on the network's threads, and reports the outcome to the worker as an
+//! event.
 
 use crate::bulk::{Bulk, BulkHandle, BulkOutcome, BulkSource};
 use crate::event::Event;
@@ -16,10 +18,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The order of one replica; ids are its own.
+/// Identifies a snapshot request. It includes the replica instance because each replica numbers its own
+/// requests.
 type Key = (GroupId, Life, OrderId);
 
-/// An order of raft-core's, with all that it takes to carry it out.
+/// A request from raft-core to send a snapshot, with everything that is needed to execute it.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
     pub(crate) address: Address,
@@ -35,12 +38,13 @@ impl Order {
     }
 }
 
-/// One worker's snapshots on their way out.
+/// The outgoing snapshots of one worker, both queued and in flight.
 #[derive(Debug)]
 pub(crate) struct Shipping {
-    /// The worker's own inbox. Without it nothing can be sent, for nobody would hear of the end.
+    /// The worker's own inbox, to which streams report their outcome. No snapshot is sent while this is
+    /// `None`.
     back: Option<InboxSender>,
-    /// By the node that they go to; no queue is empty.
+    /// The queued requests for each receiving node. Empty queues are removed.
     waiting: BTreeMap<NodeId, VecDeque<Order>>,
     sending: BTreeMap<Key, Sending>,
     most: usize,
@@ -50,12 +54,13 @@ pub(crate) struct Shipping {
 struct Sending {
     node: NodeId,
     handle: BulkHandle,
-    /// Every byte has left: to stop it now would only hide how it ended.
+    /// Whether all bytes have been sent. Cancelling the stream after that would only hide its outcome.
     is_out: Arc<AtomicBool>,
 }
 
 impl Shipping {
-    /// `most` at a time, and one more if all of these go to one node.
+    /// Creates a queue that sends `most` snapshots at a time, and one more to another node if all of them go
+    /// to one node.
     pub(crate) fn new(most: usize) -> Shipping {
         Shipping {
             back: None,
@@ -73,7 +78,8 @@ impl Shipping {
         self.waiting.entry(order.node).or_default().push_back(order);
     }
 
-    /// Gives an order up. What is on its way comes back as ended; what still waits does not.
+    /// Cancels a snapshot request. A stream that is in flight still reports its outcome, but a request that
+    /// is only queued does not.
     pub(crate) fn cancel(&mut self, group: GroupId, life: Life, id: OrderId) {
         let key = (group, life, id);
         self.waiting.retain(|_, orders| {
@@ -87,7 +93,7 @@ impl Shipping {
         }
     }
 
-    /// The replica is gone: so are its orders.
+    /// Cancels all snapshot requests of a replica that was destroyed.
     pub(crate) fn cancel_all(&mut self, group: GroupId, life: Life) {
         let mut ids: Vec<OrderId> = self
             .sending
@@ -104,18 +110,18 @@ impl Shipping {
         ids.into_iter().for_each(|id| self.cancel(group, life, id));
     }
 
-    /// A stream has ended: its place is free.
+    /// Frees the slot of a stream that has reported its outcome.
     pub(crate) fn ended(&mut self, sent: &Sent) {
         self.sending.remove(&(sent.group, sent.life, sent.order));
     }
 
-    /// How many are being sent, and how many wait.
+    /// Returns the number of snapshots that are being sent, and the number that are queued.
     pub(crate) fn load(&self) -> (usize, usize) {
         (self.sending.len(), self.waiting.values().map(VecDeque::len).sum())
     }
 
-    /// The next order that may begin: for the node to which the fewest are being sent. A node whose disk hangs keeps its streams until
-    /// they time out, so it never has the last place.
+    /// Takes the next request that may start, for the node with the fewest streams in flight. One node never
+    /// gets the last slot, because a node whose disk hangs holds its streams until they time out.
     fn next(&mut self) -> Option<Order> {
         let sent_to = |node: &NodeId| self.sending.values().filter(|it| it.node == *node).count();
         let node = *self.waiting.keys().min_by_key(|node| sent_to(node))?;
@@ -132,7 +138,7 @@ impl Shipping {
         order
     }
 
-    /// Begins as many as may be sent.
+    /// Starts as many queued snapshots as the limit allows.
     pub(crate) fn start(&mut self, storage: &mut impl RaftStorage, network: &impl RaftNetwork) {
         while self.back.is_some()
             && let Some(order) = self.next()
@@ -158,13 +164,13 @@ impl Shipping {
     }
 }
 
-/// One stream's bytes: the head, then what the store's reader gives.
+/// The source of one snapshot stream, which yields the head and then the pieces from the store's reader.
 struct Source {
     reader: Box<dyn SnapshotReader>,
     is_open: bool,
-    /// No checkpoint holds what is to be sent.
+    /// Whether the store has no checkpoint that is recent enough for this snapshot.
     is_behind: bool,
-    /// The last entry that the sent state reflects.
+    /// The index of the last entry that the snapshot reflects.
     holds: Index,
     is_out: Arc<AtomicBool>,
     back: InboxSender,
@@ -179,7 +185,10 @@ impl BulkSource for Source {
             let head = self.reader.open()?;
             self.holds = head.snapshot.index;
             if head.snapshot.index < self.order.at_least {
-                return Err(format!("the state reflects {} only", head.snapshot));
+                return Err(format!(
+                    "the latest checkpoint is too old for the snapshot: it ends at entry {}",
+                    head.snapshot
+                ));
             }
             self.is_behind = false;
             return wire::encode_head(&head).map(Some);
@@ -194,7 +203,10 @@ impl BulkSource for Source {
         let (outcome, reason) = match outcome {
             BulkOutcome::Taken(answer) => match wire::decode_position(&answer) {
                 Some(index) => (SnapshotOutcome::Taken(index), String::new()),
-                None => (SnapshotOutcome::Failed, "an answer without a position".to_owned()),
+                None => (
+                    SnapshotOutcome::Failed,
+                    "the receiver's response contains no valid log index".to_owned(),
+                ),
             },
             BulkOutcome::Refused(reason) => (
                 SnapshotOutcome::Failed,

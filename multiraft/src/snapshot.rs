@@ -1,19 +1,23 @@
-//! The contract of snapshots between a worker, its store and the bulk streams: who reads one, who stages one, what its stream
-//! says first. What the pieces behind that are is known to the store's two ends only.
+//! The contract for snapshots between a worker, its store and the bulk streams.
+//!
+//! A snapshot stream consists of a head, followed by pieces whose format only the sending and receiving
+//! stores know.
 //!
 //! ```text
-//!   sender                                                   receiver
-//!   raft-core orders ->  RaftStorage::snapshot               SnapshotStaging::stage
-//!                          SnapshotReader::open  -- head -->  worker: is it news? (Event::Snapshot, offered)
-//!                          SnapshotReader::next  - pieces ->  SnapshotWriter::piece
-//!                                                             SnapshotWriter::finish: staged, durable
-//!                                                             worker: Install in its next batch (arrived)
-//!   raft-core hears  <-- BulkSource::ended  <--- position --  Completion::Installed
+//!   sender                                                receiver
+//!   raft-core asks -> RaftStorage::snapshot
+//!                       SnapshotReader::open -- head -->  worker: is it needed? (SnapshotEvent::Offered)
+//!                                                         SnapshotStaging::stage
+//!                       SnapshotReader::next - pieces ->  SnapshotWriter::piece
+//!                                                         SnapshotWriter::finish: staged and durable
+//!                                                         worker: Install in its next batch (Arrived)
+//!   raft-core <------ BulkSource::ended <--- position --  Completion::Installed
 //! ```
 //!
-//! The head (which entry the snapshot reflects, its membership) is the first piece of the stream, not part of its header: the
-//! worker writes the header, and would have to wait for the disk to put the head there. The receiver asks its own worker before
-//! it takes the second piece, so a snapshot that is not news costs little more than its head.
+//! The head names the snapshot's last entry and its membership. It is the first piece of the stream and not
+//! part of the header, because the worker writes the header and would have to wait for the disk to learn the
+//! head. The receiver asks its own worker before it accepts the second piece, so a snapshot that is not
+//! needed costs little more than its head.
 
 use crate::bulk::BULK_PIECE_BYTES_MAX;
 use crate::types::{EntryId, GroupId, Index, Life, Membership, NodeId, ReplicaId, StagingId, Term};
@@ -22,32 +26,46 @@ use raft_core::{OrderId, SnapshotOutcome};
 use std::fmt;
 use std::sync::mpsc::SyncSender;
 
-/// Most bytes of a snapshot's head: one piece.
+/// The maximum size of a snapshot's encoded head, in bytes. The head must fit into one piece.
 pub const HEAD_BYTES_MAX: usize = BULK_PIECE_BYTES_MAX;
 
-/// What a snapshot says of itself.
+/// The metadata of a snapshot, which is sent before its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
-    /// The last entry that it reflects.
+    /// The last entry that the snapshot reflects.
     pub snapshot: EntryId,
-    /// The membership as of `snapshot`.
+    /// The group's membership as of the snapshot's last entry.
     pub membership: Membership,
-    /// As of `snapshot`; opaque here.
+    /// The group's descriptor as of the snapshot's last entry. This crate does not interpret it.
     pub descriptor: Bytes,
 }
 
-/// Reads a group's state from a store while writes go on. Used on a thread of the network's, which it may block.
+/// Reads a group's state from a store while writes continue. It is used on one of the network's threads, and
+/// may block.
 pub trait SnapshotReader: Send {
-    /// Begins to read. An error: not now, for this reason.
+    /// Starts reading, and returns the snapshot's head.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the store cannot provide a snapshot now.
     fn open(&mut self) -> Result<SnapshotHead, String>;
 
-    /// The next piece, as [`BulkSource::next`](crate::bulk::BulkSource::next).
+    /// Returns the next piece, or `None` at the end, under the rules of
+    /// [`BulkSource::next`](crate::bulk::BulkSource::next).
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why reading failed, which cancels the stream.
     fn next(&mut self) -> Result<Option<Bytes>, String>;
 }
 
-/// A store's way in for snapshots. Shared by all workers of a node.
+/// The part of a store that stages incoming snapshots. All workers of a node share it.
 pub trait SnapshotStaging: Send + Sync {
-    /// Begins to stage a snapshot that nobody sees yet. An error: not now, for this reason. Must not block.
+    /// Starts staging a snapshot, which stays invisible until it is installed. Must not block.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the snapshot cannot be accepted now.
     fn stage(&self) -> Result<Box<dyn SnapshotWriter>, String>;
 
     /// Begins to stage a snapshot that will replace the state of `group`. A store that is short of space can accept it if it is
@@ -61,28 +79,38 @@ pub trait SnapshotStaging: Send + Sync {
     }
 }
 
-/// A snapshot that is being staged. Dropped: forgotten. Used on a thread of the network's, which it may block.
+/// A snapshot that is being staged. Dropping the writer discards the snapshot. It is used on one of the
+/// network's threads, and may block.
 pub trait SnapshotWriter: Send {
-    /// The next piece, as some [`SnapshotReader`] gave it. An error: it can not be one.
+    /// Stages the next piece, which a [`SnapshotReader`] produced.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the piece is invalid or cannot be stored.
     fn piece(&mut self, piece: Bytes) -> Result<(), String>;
 
-    /// That was all of it. Returns when it is durable.
+    /// Completes the snapshot after the last piece, and returns when it is durable.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the snapshot is invalid or cannot be stored.
     fn finish(self: Box<Self>) -> Result<Box<dyn Staged>, String>;
 }
 
-/// A staged snapshot, complete and durable. Dropped: forgotten.
+/// A staged snapshot that is complete and durable. Dropping it discards the snapshot.
 pub trait Staged: Send + fmt::Debug {
-    /// Its name, for one [`Install`](crate::Install).
+    /// Releases the snapshot for installation, and returns the ID for exactly one
+    /// [`Install`](crate::Install).
     fn hand_over(self: Box<Self>) -> StagingId;
 }
 
-/// Refuses to read.
+/// The reader of a store that does not support snapshots. It always fails to open.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NoReader;
 
 impl SnapshotReader for NoReader {
     fn open(&mut self) -> Result<SnapshotHead, String> {
-        Err("this store reads no snapshots".to_owned())
+        Err("this store does not support snapshots".to_owned())
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, String> {
@@ -90,28 +118,28 @@ impl SnapshotReader for NoReader {
     }
 }
 
-/// The header of a snapshot's stream: who sends it to whom.
+/// The header of a snapshot stream, which names the group, the sender and the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) group: GroupId,
     pub(crate) from: ReplicaId,
     pub(crate) to: ReplicaId,
-    /// The sender leads in it.
+    /// The term in which the sender is leader.
     pub(crate) term: Term,
 }
 
-/// What happened to a snapshot, on this node or on its way from it.
+/// An event about an incoming or outgoing snapshot.
 #[derive(Debug)]
 pub enum SnapshotEvent {
-    /// A stream that this worker began has ended.
+    /// A stream that this worker started has completed or failed.
     Sent(Sent),
-    /// A node offers a snapshot; its bytes are still there.
+    /// Another node offers a snapshot whose data has not been transferred yet.
     Offered(Offer),
-    /// A snapshot is staged here, durably.
+    /// An incoming snapshot is durably staged on this node.
     Arrived(Arrival),
 }
 
-/// How a stream ended.
+/// The outcome of an outgoing snapshot stream.
 #[derive(Debug)]
 pub struct Sent {
     pub(crate) group: GroupId,
@@ -119,25 +147,27 @@ pub struct Sent {
     pub(crate) peer: ReplicaId,
     pub(crate) order: OrderId,
     pub(crate) outcome: SnapshotOutcome,
-    /// The last entry that the state reflected, where a newer one may help: no checkpoint held what was to be sent, or the peer
-    /// refused it, as one that has a child of a split already does with a state from before the split.
+    /// The index of the snapshot's last entry, if a newer checkpoint might succeed. It is set if no
+    /// checkpoint was recent enough, or if the peer rejected the snapshot. For example, a peer that already
+    /// has the child of a split rejects a state from before that split.
     pub(crate) too_old: Option<Index>,
-    /// Why, in words, when it failed. Empty: it was not begun, for want of a link or of its turn, and is ordered again.
+    /// The reason for a failure. It is empty if the stream succeeded, or if it never started for lack of a
+    /// link or a free slot and will be requested again.
     pub(crate) reason: String,
 }
 
-/// Asks whether a snapshot is news.
+/// A request to the worker to decide whether it needs an offered snapshot.
 #[derive(Debug)]
 pub struct Offer {
     pub(crate) node: NodeId,
     pub(crate) address: Address,
     pub(crate) snapshot: EntryId,
-    /// What its state knows of the group.
+    /// The group's descriptor as of the snapshot's last entry.
     pub(crate) descriptor: Bytes,
     pub(crate) reply: Reply,
 }
 
-/// A snapshot to be installed.
+/// A staged snapshot that the worker is asked to install.
 #[derive(Debug)]
 pub struct Arrival {
     pub(crate) node: NodeId,
@@ -147,11 +177,13 @@ pub struct Arrival {
     pub(crate) reply: Reply,
 }
 
-/// Where the receiving end of a stream waits for the worker's word. Dropped: it will not come.
+/// The channel on which the receiving end of a stream waits for the worker's decision. Dropping it signals
+/// that no decision will come.
 pub(crate) type Reply = SyncSender<Verdict>;
 
-/// A worker's word on a snapshot: to an offer, that it is welcome (the index says nothing); to an arrival, how far this
-/// replica reflects the log now, durably. Or why not.
+/// A worker's decision about a snapshot, or its reason for rejecting it. For an offer, `Ok` accepts the
+/// snapshot and the index is meaningless. For an arrival, the index is the last entry that the replica
+/// durably reflects.
 pub(crate) type Verdict = Result<Index, String>;
 
 /// The reason why a snapshot did not reach its replica, as far as the sender acts on it.
@@ -175,8 +207,8 @@ impl SnapshotFailure {
 
     /// Parses the reason that a worker reported for a failed snapshot.
     pub fn parse(reason: &str) -> SnapshotFailure {
-        // Receivers of 0.1.1 send the second message. Their store has one message for both a full disk and too
-        // many snapshots, which is therefore not counted.
+        // Receivers of 0.1.1 send the second message. Their store has another message that stands for both a
+        // full disk and too many snapshots, so that one does not count as a lack of space.
         match reason.strip_prefix(SnapshotFailure::REFUSED) {
             Some(SnapshotFailure::NO_SPACE | "disk space is short") => SnapshotFailure::NoSpace,
             _ => SnapshotFailure::Other,

@@ -1,5 +1,6 @@
-//! The contract of durable storage: what a worker submits, what comes back, what a restart finds. Implemented by store-redb, and
-//! by `testing::MemDisk` for tests and the simulator.
+//! The contract of durable storage: the batches that a worker submits, the completions that it receives, and
+//! the state that a restart restores. It is implemented by store-redb, and by `testing::MemDisk` for tests
+//! and the simulator.
 
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::network::Outgoing;
@@ -11,34 +12,36 @@ use bytes::Bytes;
 use raft_core::WriteId;
 use std::ops::RangeInclusive;
 
-/// Numbers a worker's batches; grows by one.
+/// The sequence number of a worker's log batch. It increases by one with each batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId(pub u64);
 
-/// Numbers the checkpoints (consistent cuts) of one process run.
+/// The sequence number of a checkpoint, or consistent cut, within one run of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CutId(pub u64);
 
-/// Everything one turn of one worker must make durable, as one unit, with one fsync.
+/// All records that one turn of a worker must make durable, atomically and with one fsync.
 #[derive(Debug, Default)]
 pub struct LogBatch {
-    /// Comes back in `Completion::Durable`.
+    /// The ID of the batch, which is returned in `Completion::Durable`.
     pub id: BatchId,
-    /// At most one per group.
+    /// The log writes, at most one per group.
     pub writes: Vec<GroupWrite>,
-    /// New replicas born in this batch; written before anything of theirs.
+    /// The replicas that this batch creates. The store writes these before any other record of those
+    /// replicas.
     pub births: Vec<Birth>,
-    /// Snapshots that take a group's place in this batch; written after the births, before the writes.
+    /// The snapshots that replace a group's log and state. The store writes these after `births` and before
+    /// `writes`.
     pub installs: Vec<Install>,
-    /// Replicas removed from this node; written after everything else.
+    /// The replicas that are removed from this node. The store writes these last.
     pub tombstones: Vec<Tombstone>,
-    /// Frames that may leave only after the fsync: votes, grants, acknowledgements. The store hands them, untouched,
-    /// to the completion sink, which sends them.
+    /// The frames that may be sent only after the fsync, such as vote requests, granted votes and
+    /// acknowledgements. The store passes them unchanged to the completion sink, which sends them.
     pub then_send: Vec<Outgoing>,
 }
 
 impl LogBatch {
-    /// True when nothing in it must become durable.
+    /// Returns `true` if the batch contains nothing to make durable.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
             && self.births.is_empty()
@@ -47,228 +50,264 @@ impl LogBatch {
     }
 }
 
-/// One group's part of a batch.
+/// One group's log write within a batch.
 #[derive(Clone, Debug)]
 pub struct GroupWrite {
-    /// The group.
+    /// The group whose log is written.
     pub group: GroupId,
-    /// Its replica here.
+    /// The group's replica on this node.
     pub replica: ReplicaId,
-    /// The replica's life; echoed in the completion.
+    /// The replica's instance number, which is returned in the completion.
     pub life: Life,
-    /// raft-core's number of this write; echoed in the completion.
+    /// The ID that raft-core gave this write, which is returned in the completion.
     pub write: WriteId,
     /// The new term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// New entries; they replace everything at and after the first one's index.
+    /// The new entries. They replace all stored entries at and after the first one's index.
     pub entries: Entries,
-    /// The commit mark.
+    /// The commit index to store.
     pub commit: Index,
 }
 
-/// A replica that begins to exist on this node.
+/// The record that creates a replica on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Birth {
-    /// The group.
+    /// The group that the replica belongs to.
     pub group: GroupId,
-    /// The replica's id; never used before.
+    /// The ID of the replica, which must never have been used before.
     pub replica: ReplicaId,
-    /// Who is in the group at its first log position.
+    /// The group's membership as of `base`.
     pub membership: Membership,
-    /// The log begins after this fixed position (term 0, index 0 for a group made at bootstrap).
+    /// The position after which the log starts. It is term 0, index 0 for a group that is created at
+    /// bootstrap.
     pub base: EntryId,
-    /// What the node knows about the group (its range descriptor), opaque here.
+    /// The application's description of the group, such as its range descriptor. This crate does not
+    /// interpret it.
     pub descriptor: Bytes,
-    /// Where it comes from, if its state is part of another group's.
+    /// The split that created the group, if its initial state is part of another group's state.
     pub split: Option<Split>,
 }
 
-/// The split that a group is born of. Until a durable checkpoint holds the child's row, a restart makes the child's
-/// state by replaying the parent past the split: see [`RaftStorage::is_settled`].
+/// The split that created a group.
+///
+/// Until a durable checkpoint contains the child's row, a restart recreates the child's state by replaying
+/// the parent's log past the split. See [`RaftStorage::is_settled`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Split {
     /// The group that was split.
     pub parent: GroupId,
-    /// The parent's entry that says so: committed and durable here. The parent's commit mark becomes at least this.
+    /// The index of the split entry in the parent's log, which is committed and durable on this node. The
+    /// store raises the parent's commit index to at least this.
     pub at: Index,
-    /// The child's term and vote: it may have voted before this node applied the split.
+    /// The child's term and vote. The child may have voted before this node applied the split.
     pub hard_state: HardState,
 }
 
-/// A snapshot replaces a replica's log and state: never merges with them. Its rows are staged, durably, before.
-/// The replica was born before, or is in this batch, and applies nothing until it hears `Completion::Installed`.
+/// The record that replaces a replica's log and state with a snapshot. The snapshot is never merged with
+/// them.
+///
+/// The snapshot's rows are durably staged beforehand. The replica was created in this batch or an earlier
+/// one, and applies nothing until `Completion::Installed` arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Install {
-    /// The group.
+    /// The group whose log and state are replaced.
     pub group: GroupId,
-    /// Its replica here.
+    /// The group's replica on this node.
     pub replica: ReplicaId,
-    /// Echoed.
+    /// The replica's instance number, which is returned in the completion.
     pub life: Life,
-    /// The staged state; used up, whatever the outcome.
+    /// The staged snapshot. It is consumed whether or not it is installed.
     pub staging: StagingId,
-    /// The last entry that the staged state reflects. At or below the commit mark it installs nothing.
+    /// The last entry that the snapshot reflects. If it is at or below the stored commit index, nothing is
+    /// installed.
     pub snapshot: EntryId,
-    /// The membership as of `snapshot`.
+    /// The group's membership as of the snapshot's last entry.
     pub membership: Membership,
-    /// The replica's term and vote afterwards.
+    /// The replica's term and vote after the installation.
     pub hard_state: HardState,
-    /// As of `snapshot`; opaque here.
+    /// The group's descriptor as of the snapshot's last entry. This crate does not interpret it.
     pub descriptor: Bytes,
 }
 
-/// A replica was removed from this node: its log and state go, and no replica with an id below `lowest` of this group
-/// ever lives here again. Only moves forward: a lower `lowest` than before changes nothing.
+/// The record that removes a replica from this node.
+///
+/// The store deletes the replica's log and state, and never again creates a replica of the group with an ID
+/// below `lowest`. The bound only increases, so a tombstone with a lower bound than an earlier one has no
+/// effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tombstone {
-    /// The group.
+    /// The group whose replica is removed.
     pub group: GroupId,
-    /// The lowest replica id that may still be born.
+    /// The lowest replica ID that may still be created on this node.
     pub lowest: ReplicaId,
 }
 
-/// One group as a restart finds it.
+/// The stored state of one group, as read at a restart.
 #[derive(Clone, Debug)]
 pub struct RestoredGroup {
-    /// The group.
+    /// The ID of the group.
     pub group: GroupId,
-    /// Its replica here.
+    /// The group's replica on this node.
     pub replica: ReplicaId,
-    /// Everything raft-core needs.
+    /// The log, hard state and membership from which raft-core restores the replica.
     pub restored: raft_core::Restored,
-    /// As in `Birth`, or as last frozen.
+    /// The group's descriptor from its last checkpoint row, or from its `Birth` if it has no row.
     pub descriptor: Bytes,
-    /// The group was split off this one, and its state is complete only once this one is replayed up to its commit
-    /// mark: it belongs to the same worker, which opens it when that replay has come to the split.
+    /// The parent that this group was split off, if this group's state is complete only after the parent's
+    /// log is replayed up to its commit index. Both groups must be on the same worker, which opens this one
+    /// when the replay reaches the split.
     pub after: Option<GroupId>,
 }
 
-/// One group's line in a checkpoint: what the state in the file reflects.
+/// One group's record in a checkpoint, which describes the state that the checkpoint contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRow {
-    /// The group.
+    /// The group that the row describes.
     pub group: GroupId,
-    /// Its replica here.
+    /// The group's replica on this node.
     pub replica: ReplicaId,
-    /// Its life, echoed in `Completion::Checkpointed`.
+    /// The replica's instance number, which is returned in `Completion::Checkpointed`.
     pub life: Life,
-    /// The last entry the frozen state reflects.
+    /// The last entry that the frozen state reflects.
     pub applied: EntryId,
-    /// The membership as of `applied`.
+    /// The group's membership as of the last applied entry.
     pub membership: Membership,
-    /// Opaque here.
+    /// The group's descriptor as of the last applied entry. This crate does not interpret it.
     pub descriptor: Bytes,
 }
 
-/// What a worker asks for when a lagging peer needs entries that are no longer in memory.
+/// A request to read log entries that a lagging peer needs and that are not in memory.
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
-    /// The group.
+    /// The group whose log is read.
     pub group: GroupId,
-    /// Echoed.
+    /// The replica's instance number, which is returned in the completion.
     pub life: Life,
-    /// The peer; echoed.
+    /// The peer that needs the entries, which is returned in the completion.
     pub peer: ReplicaId,
-    /// Which entries; a prefix may be returned.
+    /// The indexes of the requested entries. The store may return only a prefix of them.
     pub range: RangeInclusive<Index>,
-    /// Stop after this many bytes of entries, but return at least one.
+    /// The bytes of entries after which the store stops reading. It returns at least one entry even if that
+    /// is larger.
     pub bytes_max: usize,
 }
 
-/// What storage reports, in the order in which it became true. Never lost, never duplicated.
+/// A report from the storage. Completions arrive in the order of the events that they report, and are never
+/// lost or duplicated.
 #[derive(Debug)]
 pub enum Completion {
-    /// The batch is durable. `then_send` must be sent; `writes` must be told to their replicas.
+    /// A batch is durable. The receiver must send `then_send` and report `writes` to their replicas.
     Durable {
-        /// The batch.
+        /// The ID of the batch.
         batch: BatchId,
-        /// (group, life, write) of each of its writes.
+        /// The group, replica instance and write ID of each write in the batch.
         writes: Vec<(GroupId, Life, WriteId)>,
-        /// The frames that waited.
+        /// The frames that waited for the batch's fsync.
         then_send: Vec<Outgoing>,
     },
-    /// This install is durable. Comes before its batch's `Durable`.
+    /// A snapshot installation is durable. This is reported before the `Durable` of its batch.
     Installed {
-        /// The group.
+        /// The group that the snapshot is for.
         group: GroupId,
-        /// Its life.
+        /// The replica's instance number from the `Install`.
         life: Life,
-        /// The staged state.
+        /// The staged snapshot that was consumed.
         staging: StagingId,
-        /// False: the snapshot was at or below the commit mark, nothing changed.
+        /// Whether the snapshot was installed. If `false`, it was at or below the commit index and nothing
+        /// changed.
         is_installed: bool,
     },
-    /// The checkpoint is durable: the state of these groups up to these indexes survives any crash.
-    /// Without rows it only wakes the worker, so that its next turn boundary asks `cut_wanted`.
+    /// A checkpoint is durable, so the state of these groups up to these indexes survives any crash.
+    ///
+    /// Without rows, this completion only wakes the worker, so that it calls `cut_wanted` at the end of its
+    /// next turn.
     Checkpointed {
-        /// Per group.
+        /// The group, replica instance and applied index of each row in the checkpoint.
         rows: Vec<(GroupId, Life, Index)>,
     },
-    /// The answer to a fetch. Empty if the range was truncated meanwhile.
+    /// The response to a [`FetchRequest`].
     Fetched {
-        /// The group.
+        /// The group whose log was read.
         group: GroupId,
-        /// As asked.
+        /// The replica's instance number from the request.
         life: Life,
-        /// As asked.
+        /// The peer from the request.
         peer: ReplicaId,
-        /// Contiguous from the start of the range.
+        /// Consecutive entries from the start of the requested range. Empty if the range was truncated in the
+        /// meantime.
         entries: Vec<Entry>,
     },
 }
 
-/// Takes completions on the thread that wrote them: sends `then_send` at once, and queues the rest for the worker's next turn. Must
-/// not block.
+/// Receives completions on the store's writing thread. An implementation sends `then_send` at once, and
+/// queues the rest for the worker's next turn. It must not block.
 pub trait CompletionSink: Send + Sync {
-    /// Called once per completion, in order.
+    /// Handles one completion. The store calls this once for each completion, in order.
     fn complete(&self, completion: Completion);
 }
 
-/// The durable log of one worker's groups. Writes are queued, made durable in order and acknowledged in order.
-/// There is no error path: after a failed write nobody knows what is on the disk, so a store that cannot write ends the process.
+/// The durable log of one worker's groups. Writes are queued, made durable in order and acknowledged in
+/// order.
+///
+/// The methods return no errors. After a failed write, the contents of the disk are unknown, so a store that
+/// cannot write must exit the process.
 pub trait RaftStorage {
-    /// Queues a batch. Returns at once; `Completion::Durable` follows. Batches become durable in submit order.
+    /// Queues a batch and returns at once. The store reports `Completion::Durable` later. Batches become
+    /// durable in the order of submission.
     fn submit(&mut self, batch: LogBatch);
-    /// Asks for cold entries; `Completion::Fetched` follows.
+    /// Starts reading entries that are not in memory. The store reports `Completion::Fetched` later.
     fn fetch(&mut self, request: FetchRequest);
-    /// The group's log up to here is no longer needed.
+    /// Allows the store to discard the group's log up to and including `index`.
     fn truncate(&mut self, group: GroupId, index: Index);
-    /// Asks for a checkpoint soon, whatever the store's own limits say. One that has begun need not be it: who waits for
-    /// rows of its own looks at them and asks again.
+    /// Requests a checkpoint soon, even if the store's own limits do not call for one. A checkpoint that is
+    /// already in progress may miss recent changes, so a caller that waits for particular rows must check
+    /// them and ask again.
     fn want_checkpoint(&mut self) {}
-    /// A checkpoint that this worker has not frozen for yet, if one is wanted. Asked at every turn boundary.
+    /// Returns the ID of a pending checkpoint for which this worker has not frozen its state yet, if any.
+    /// Called at the end of every turn.
     fn cut_wanted(&mut self) -> Option<CutId>;
-    /// This worker's part of the cut: called at a turn boundary, after the state machine froze its memtables.
-    /// One row for every group with a log write or an applied entry since its last row.
+    /// Contributes this worker's part of the checkpoint `cut`. Called at the end of a turn, after the state
+    /// machine has frozen its memtables. `rows` has one row for every group that has written to its log or
+    /// applied an entry since its last row.
     fn freeze(&mut self, cut: CutId, rows: Vec<GroupRow>);
-    /// What this worker may still take, besides hard states, births and entries without a command: for those a part
-    /// of the log is kept. Asked at the beginning of every turn; what was submitted before counts as taken.
+    /// Returns the capacity that is left for this worker, after deducting all submitted batches. Called at
+    /// the start of every turn.
+    ///
+    /// Hard states, replica creations and entries without a command are not subject to this limit, because
+    /// part of the log is reserved for them.
     fn room(&self) -> Room;
-    /// The largest payload that the log takes: a worker hands it no larger one. Asked when the worker is made.
+    /// Returns the largest payload in bytes that the log accepts. The worker never submits a larger one.
+    /// Called when the worker is created.
     fn payload_bytes_max(&self) -> usize {
         PAYLOAD_BYTES_MAX
     }
-    /// False when a tombstone forbids this replica: its birth would be ignored.
+    /// Returns `true` if `replica` may be created. Returns `false` if a tombstone blocks it, in which case
+    /// the store would ignore its `Birth`.
     fn may_bear(&self, group: GroupId, replica: ReplicaId) -> bool;
-    /// False while a group that was split off this one needs its replay (see [`Split`]): until then neither an install
-    /// nor a tombstone of this group may be submitted. A checkpoint settles it.
+    /// Returns `false` while a group that was split off `group` depends on a replay of its log (see
+    /// [`Split`]). Until a checkpoint removes that dependency, the worker must submit neither an `Install`
+    /// nor a `Tombstone` for `group`.
     fn is_settled(&self, group: GroupId) -> bool;
     /// Returns `true` if [`SnapshotStaging::stage_for`](crate::SnapshotStaging::stage_for) rejects the snapshots that the disk has no
     /// space for. Replicas that have a state then get snapshots even while space is short, which lets deletes reach them.
     fn checks_snapshot_space(&self) -> bool {
         false
     }
-    /// A reader of the group's state as of its row. Cheap: what takes time it does itself, on another thread.
+    /// Returns a reader for the group's state as of its last checkpoint row. Must be cheap, and must leave
+    /// slow work to the reader, which runs on another thread.
     fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
         let _ = group;
         Box::new(NoReader)
     }
-    /// The turn is over: a store that writes on the worker's own thread does it here, one batch at most. May block as long as a write
-    /// takes. Only hosts call it; a store must not rely on it unless told.
+    /// Writes at most one batch on the calling thread, for a store that writes on the worker's thread. Called
+    /// after a turn, and may block for the duration of the write.
+    ///
+    /// Only hosts call this method, so a store must not rely on it unless it was configured to.
     fn write_here(&mut self) {}
 }
 
-/// Finds the node a replica lives on. (A convenience for hosts; see `Membership::nodes`.)
+/// Returns the node that hosts `replica` according to `membership`. This is a shorthand for a lookup in
+/// `Membership::nodes`.
 pub fn node_of(membership: &Membership, replica: ReplicaId) -> Option<NodeId> {
     membership.nodes.get(&replica).copied()
 }

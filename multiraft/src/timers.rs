@@ -1,19 +1,21 @@
-//! When which group wants to be woken: one heap per worker. Sleeping groups are not in it.
+//! The timers of a worker's groups, in one heap. A group without a deadline has no entry.
 
 use crate::types::{GroupId, Instant};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Deadlines, soonest first. A group remembers the one deadline it is armed for and tells [`Timers::arm`] only about
-/// earlier ones; an entry that no longer agrees with its group is void. So a timer that keeps being pushed back (an
-/// election timeout at every heartbeat) costs nothing until it would have fired.
+/// A heap of group deadlines, earliest first.
+///
+/// Each group remembers the one deadline that it is armed for, and [`Timers::arm`] adds only earlier ones. An
+/// entry that differs from its group's armed deadline is stale. So a timer that keeps being postponed, such
+/// as an election timeout at every heartbeat, costs nothing until it would have fired.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     heap: BinaryHeap<Reverse<(Instant, GroupId)>>,
 }
 
 impl Timers {
-    /// Wakes the group at `due`, unless it is armed for that time or an earlier one.
+    /// Arms the group's timer for `due`, unless it is already armed for that time or an earlier one.
     pub(crate) fn arm(&mut self, group: GroupId, armed: &mut Option<Instant>, due: Option<Instant>) {
         let Some(due) = due else { return };
         if armed.is_none_or(|armed| due < armed) {
@@ -22,7 +24,8 @@ impl Timers {
         }
     }
 
-    /// The next entry that is due. The caller checks that the group is armed for that very time.
+    /// Removes and returns the next entry that is due at `now`. The entry may be stale, so the caller must
+    /// check that the group is armed for exactly that time.
     pub(crate) fn pop(&mut self, now: Instant) -> Option<(Instant, GroupId)> {
         match self.heap.peek() {
             Some(Reverse((due, _))) if *due <= now => self.heap.pop().map(|Reverse(entry)| entry),
@@ -30,7 +33,7 @@ impl Timers {
         }
     }
 
-    /// When to look again: no later than the earliest deadline.
+    /// Returns the time of the earliest entry, which is never later than the earliest valid deadline.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.heap.peek().map(|Reverse((due, _))| *due)
     }

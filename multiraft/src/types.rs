@@ -1,5 +1,6 @@
-//! The nouns this crate adds to raft-core's: groups, tickets, outcomes.
-//! What travels between nodes is in `wire.rs`; what is written to disk is described in `storage.rs`.
+//! The basic types that this crate adds to those of raft-core: group IDs, tickets and outcomes.
+//!
+//! The messages between nodes are in `wire.rs`, and the records for the disk are in `storage.rs`.
 
 use bytes::Bytes;
 pub(crate) use raft_core::{
@@ -9,13 +10,14 @@ pub(crate) use raft_core::{
 use std::fmt;
 use std::sync::Arc;
 
-/// One Raft group: *who agrees*. Group 1 is the meta group; 0 is no group.
+/// The ID of a Raft group. Group 1 is the meta group, and 0 is not a valid group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct GroupId(pub u64);
 
 impl GroupId {
-    /// The meta group, which knows the nodes and ranges of the cluster. Data groups start above it.
+    /// The ID of the meta group, which stores the nodes and ranges of the cluster. Data groups have higher
+    /// IDs.
     pub const META: GroupId = GroupId(1);
 }
 
@@ -25,8 +27,10 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// Tags one existence of a replica in a process. A completion that carries another life is dropped:
-/// a replica destroyed and made again must not take its predecessor's events.
+/// The instance number of a replica within one process.
+///
+/// A completion that carries another instance number is dropped, so a replica that was destroyed and created
+/// again never receives its predecessor's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life(pub u64);
 
@@ -36,17 +40,17 @@ pub struct Life(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StagingId(pub u64);
 
-/// Where the answer to one proposal or read goes. Answered exactly once, or dropped with the process.
+/// The responder for one proposal or read. It is answered exactly once, unless the process exits first.
 #[derive(Clone)]
 pub struct Ticket {
-    /// Who waits.
+    /// The sink that receives the outcome.
     pub sink: Arc<dyn AnswerSink>,
-    /// The waiter's own number for the request.
+    /// The number by which the sink identifies the request.
     pub number: u64,
 }
 
 impl Ticket {
-    /// Delivers the outcome.
+    /// Delivers the outcome to the ticket's sink.
     pub fn answer(self, outcome: Outcome) {
         self.sink.answer(self.number, outcome);
     }
@@ -58,9 +62,10 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// Takes answers. Called on the worker's thread: must not block; should only queue and wake.
+/// Receives the outcomes of requests. It is called on the worker's thread, so it must not block and should
+/// only queue the outcome and wake the waiting task.
 pub trait AnswerSink: Send + Sync {
-    /// The outcome of the request the waiter numbered `number`.
+    /// Receives the outcome of the request whose ticket has this `number`.
     fn answer(&self, number: u64, outcome: Outcome);
 
     /// Returns `true` if the proposal numbered `number` may still be appended to the log. The leader calls this just before it
@@ -72,33 +77,36 @@ pub trait AnswerSink: Send + Sync {
     }
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Applied (a proposal) or evaluated (a read); the bytes are the state machine's answer.
+    /// The proposal was applied or the read was evaluated. The bytes are the state machine's answer.
     Answered(Bytes),
-    /// Definitely had no effect: it may be sent again, or elsewhere.
+    /// The request definitely had no effect, so it is safe to retry on this node or another one.
     Refused(Refusal),
-    /// It may or may not take effect: leadership was lost after it was proposed.
+    /// The proposal may or may not take effect, for example because leadership was lost after it was
+    /// appended.
     Unknown,
 }
 
-/// Why a request definitely had no effect.
+/// The reason why a request definitely had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Only the leader takes it; this node leads as far as is known here.
+    /// The request needs the leader, and this replica does not lead. The variant holds the leader's node if
+    /// it is known.
     NotLeader(Option<NodeId>),
-    /// No replica of the group lives here.
+    /// This node has no usable replica of the group.
     NoSuchGroup,
-    /// Too much is waiting already; try again later.
+    /// Too many requests are pending, or the store is temporarily full. Retry later.
     Overloaded,
-    /// Leadership can only be handed to a voter of the group.
+    /// The target of a leadership transfer is not a voter of the group.
     NotVoter,
-    /// The payload is larger than `limits::PAYLOAD_BYTES_MAX`, or than the leader's log takes; it never will be taken.
+    /// The payload exceeds `limits::PAYLOAD_BYTES_MAX` or the limit of the leader's log. Retrying cannot
+    /// succeed.
     TooLarge,
-    /// The state may not grow: disk space is short on this node, or on so many others that no quorum is without them.
+    /// The command would grow the state, and disk space is short on this node or on a member of every quorum.
     NoSpace,
-    /// The membership is not changed in this way, or not now.
+    /// The membership change is invalid, or cannot be made now.
     Change(ChangeRefused),
     /// The process is stopping.
     Stopping,
@@ -107,11 +115,11 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::NotLeader(Some(node)) => write!(f, "not the leader, ask {node}"),
-            Refusal::NotLeader(None) => write!(f, "not the leader, none is known"),
-            Refusal::NoSuchGroup => write!(f, "no replica of the group lives here"),
+            Refusal::NotLeader(Some(node)) => write!(f, "not the leader; the leader is {node}"),
+            Refusal::NotLeader(None) => write!(f, "not the leader, and no leader is known"),
+            Refusal::NoSuchGroup => write!(f, "this node has no replica of the group"),
             Refusal::Overloaded => write!(f, "overloaded"),
-            Refusal::NotVoter => write!(f, "leadership can only be handed to a voter"),
+            Refusal::NotVoter => write!(f, "leadership can only be transferred to a voter"),
             Refusal::TooLarge => write!(f, "payload too large"),
             Refusal::NoSpace => write!(f, "disk space is short"),
             Refusal::Change(refused) => write!(f, "{refused}"),

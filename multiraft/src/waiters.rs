@@ -1,5 +1,7 @@
-//! Everyone who waits for one replica: requests of this turn, proposals by position, reads by grant. Decides which answer a
-//! waiter gets; what the replica decides is raft-core's.
+//! Tracks the pending requests of one replica, and decides which outcome each of them gets.
+//!
+//! A request first waits among the arrivals of the current turn. A proposal then waits for its log position
+//! to be applied. A read waits for raft-core to grant it, and then for the granted index to be applied.
 
 use crate::limits::{LOAD_ROUNDS_MAX, READ_BYTES};
 use crate::machine::{LoadId, Queried, StateMachine, Unapplied};
@@ -10,35 +12,36 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The waiters of a replica.
+/// The pending requests of one replica.
 ///
-/// * `proposed` is ordered by index, and every index in it is above what is applied.
-/// * `count()` of them count against the worker's limit; each is answered exactly once.
+/// * `proposed` is ordered by index, and every index in it is above the applied index.
+/// * `count()` requests count against the worker's limit, and each is answered exactly once.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     arriving: Arriving,
     proposed: VecDeque<Proposed>,
-    /// A change of the membership that was proposed here and is not complete.
+    /// The membership change that this replica proposed and that is not complete yet.
     changing: Option<Changing>,
-    /// Whether the replica leads, as far as announced.
+    /// Whether the replica leads, according to the last leadership change that it reported.
     pub(crate) leads: bool,
-    /// Leadership was lost with proposals waiting: when those still waiting become `Unknown`.
+    /// The time at which the pending proposals are answered with `Unknown`. Set when leadership is lost while
+    /// proposals are pending.
     give_up_at: Option<Instant>,
     asked: BTreeMap<ReadId, Vec<Query>>,
     granted: Vec<Granted>,
     /// Granted reads that wait for a load from the disk, oldest first.
     loading: VecDeque<(LoadId, Granted)>,
     reads: usize,
-    /// Payload bytes of proposals taken and not answered.
+    /// The payload bytes of the proposals that were accepted and not answered yet.
     bytes: usize,
-    /// The part of `bytes` that the worker has counted.
+    /// The payload bytes that the worker's total still includes for this group.
     counted: usize,
 }
 
-/// Answers of a turn, delivered together at its end.
+/// The answers of one turn, which are delivered together at its end.
 pub(crate) type Answers = Vec<(Ticket, Outcome)>;
 
-/// Requests of this turn, not yet seen by the replica.
+/// The requests that arrived in this turn and have not been passed to the replica yet.
 #[derive(Debug, Default)]
 struct Arriving {
     reads: Vec<(ReadPolicy, Query)>,
@@ -84,11 +87,11 @@ impl Query {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadHorizon {
     pub(crate) applied: Index,
-    /// Reads with an index up to this one may try to overtake the entries behind `applied`.
+    /// Reads with an index up to this one may try to overtake the entries after `applied`.
     pub(crate) ahead: Index,
 }
 
-/// A proposal in the log, not yet applied.
+/// A proposal that is in the log and not applied yet.
 #[derive(Debug)]
 struct Proposed {
     id: EntryId,
@@ -96,7 +99,8 @@ struct Proposed {
     bytes: usize,
 }
 
-/// A change of the membership on its way: complete when a simple membership at or after its first entry is applied.
+/// A membership change in flight. It is complete when a membership that is not joint is applied at or after
+/// its first entry.
 #[derive(Debug)]
 struct Changing {
     id: EntryId,
@@ -107,9 +111,9 @@ struct Changing {
 #[derive(Debug)]
 struct Granted {
     index: Index,
-    /// The leader's clock at the grant.
+    /// The leader's time when the reads were granted.
     stamp: Stamp,
-    /// Where nobody leads: refused when the index is not applied by then.
+    /// The time at which a replica that does not lead refuses these reads if `index` is still not applied.
     until: Instant,
     /// The applied index at which these reads last failed to overtake entries. They try again when it has advanced.
     held_at: Option<Index>,
@@ -122,14 +126,14 @@ impl Granted {
     }
 }
 
-/// What a request that the replica does not take is told.
+/// Converts the replica's reason for rejecting a request into the refusal that the caller receives.
 pub(crate) fn refusal(replica: &Replica, refused: Refused) -> Refusal {
     match refused {
         Refused::NotLeader(leader) => {
             let nodes = &replica.membership().nodes;
             Refusal::NotLeader(leader.and_then(|leader| nodes.get(&leader).copied()))
         }
-        // While leadership is handed over, this node is still the one to ask.
+        // During a leadership transfer, the caller should still retry on this node.
         Refused::Overloaded | Refused::Transferring => Refusal::Overloaded,
         Refused::NotVoter => Refusal::NotVoter,
         Refused::Change(refused) => Refusal::Change(refused),
@@ -137,23 +141,23 @@ pub(crate) fn refusal(replica: &Replica, refused: Refused) -> Refusal {
 }
 
 impl Waiters {
-    /// Reads and proposals taken and not answered.
+    /// Returns the number of requests that were accepted and not answered yet.
     pub(crate) fn count(&self) -> usize {
         let changing = usize::from(self.changing.is_some());
         self.arriving.tickets.len() + self.proposed.len() + self.reads + changing
     }
 
-    /// There are proposals of this turn, or reads that may be granted: both need a stamp.
+    /// Returns `true` if this turn needs a stamp, because proposals have arrived or reads may be granted.
     pub(crate) fn need_stamp(&self) -> bool {
         !self.arriving.tickets.is_empty() || !self.asked.is_empty()
     }
 
-    /// Payload bytes of proposals taken and not answered.
+    /// Returns the payload bytes of the proposals that were accepted and not answered yet.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes that no longer wait since this was last called.
+    /// Returns the payload bytes of the proposals that were answered since the last call.
     pub(crate) fn released_bytes(&mut self) -> usize {
         std::mem::replace(&mut self.counted, self.bytes) - self.bytes
     }
@@ -177,7 +181,7 @@ impl Waiters {
         self.arriving.payloads.push(payload);
     }
 
-    /// Hands this turn's reads to the replica, those of one policy as one.
+    /// Passes this turn's reads to the replica. All reads with the same policy share one request.
     pub(crate) fn ask(&mut self, replica: &mut Replica, now: Instant, last: &mut u64, answers: &mut Answers) {
         while let Some((policy, _)) = self.arriving.reads.first() {
             let policy = *policy;
@@ -195,7 +199,8 @@ impl Waiters {
         }
     }
 
-    /// Hands this turn's proposals to the replica, as one. Returns how many it took: the first ones, as far as it has room.
+    /// Passes this turn's proposals to the replica as one batch, and returns how many it accepted. The
+    /// replica accepts as many of the first ones as it has capacity for, and the rest are refused.
     pub(crate) fn propose(
         &mut self,
         replica: &mut Replica,
@@ -219,11 +224,12 @@ impl Waiters {
                 0
             }
         };
-        self.arriving.tickets = tickets; // keeps its room
+        self.arriving.tickets = tickets; // Reuses the allocation.
         taken
     }
 
-    /// Refuses the proposals of this turn that their waiters do not allow in `term`, and keeps the order of the others.
+    /// Refuses this turn's proposals that their sinks do not allow in `term`, and keeps the order of the
+    /// others.
     fn refuse_withdrawn(&mut self, term: Term, answers: &mut Answers) {
         let Arriving {
             payloads, tickets, ..
@@ -242,7 +248,8 @@ impl Waiters {
         self.refuse_proposals(withdrawn.into_iter(), Refusal::Overloaded, answers);
     }
 
-    /// Remembers who waits for which position.
+    /// Assigns the tickets to the log positions in `range`, refuses any surplus tickets, and returns the
+    /// number of positions.
     fn file(
         &mut self,
         EntryId { term, index: last }: EntryId,
@@ -256,7 +263,7 @@ impl Waiters {
         if taken < tickets.len() {
             self.refuse_proposals(tickets.drain(taken..), Refusal::Overloaded, answers);
         }
-        // Leftovers of an earlier term at these positions.
+        // Proposals from an earlier term may still be waiting for these positions.
         self.give_up_from(*range.start(), answers);
         for (index, (ticket, bytes)) in (range.start().0..).zip(tickets.drain(..)) {
             let index = Index(index);
@@ -269,7 +276,8 @@ impl Waiters {
         count
     }
 
-    /// Proposes a change of the membership. True when it is on its way, and will be answered.
+    /// Proposes a membership change. Returns `true` if the replica accepted it, in which case `ticket` is
+    /// answered later.
     pub(crate) fn change(
         &mut self,
         replica: &mut Replica,
@@ -293,9 +301,12 @@ impl Waiters {
         }
     }
 
-    /// Follows the replica's leadership. A proposal that waits when leadership is lost may still be committed by the
-    /// next leader, or be replaced: both show when its index is applied. It waits for that, but no longer than `patience`.
-    /// When leadership is won back, what our log still holds, up to `last`, is applied once we commit; the rest is given up.
+    /// Handles a change of the group's leader.
+    ///
+    /// A proposal that is pending when leadership is lost may be committed by the next leader, or be
+    /// replaced. Either shows when its index is applied, so the proposal waits for that, but no longer than
+    /// `patience`. If this replica regains leadership, the proposals that its log still holds, up to `last`,
+    /// are applied once it commits. The others are answered with `Unknown`.
     pub(crate) fn on_leadership(
         &mut self,
         change: &LeadershipChange,
@@ -305,7 +316,8 @@ impl Waiters {
     ) {
         self.leads = change.is_self;
         if change.is_self {
-            // Nobody need ever propose again: their outcome might never show.
+            // The log may never grow to the positions of these proposals again, so their outcome might never
+            // become known.
             self.give_up_from(last.next(), answers);
         }
         self.give_up_at = if change.is_self || !self.has_proposals() {
@@ -315,7 +327,7 @@ impl Waiters {
         };
     }
 
-    /// A quorum confirmed the leadership these reads rely on.
+    /// Records that a quorum has confirmed the leadership on which the reads of `grant` rely.
     pub(crate) fn on_granted(&mut self, grant: ReadGrant, stamp: Stamp, until: Instant) {
         if let Some(queries) = self.asked.remove(&grant.read) {
             self.granted.push(Granted {
@@ -334,12 +346,14 @@ impl Waiters {
         }
     }
 
-    /// Somebody waits for an entry; as a rule only at the leader.
+    /// Returns `true` if a proposal or a membership change waits for its entry to be applied, which usually
+    /// happens only on the leader.
     pub(crate) fn has_proposals(&self) -> bool {
         !self.proposed.is_empty() || self.changing.is_some()
     }
 
-    /// The state reflects this entry now, and the state machine answered `result`.
+    /// Answers the proposal or membership change that waits for the applied `entry`. `result` is the state
+    /// machine's answer.
     pub(crate) fn on_applied(
         &mut self,
         replica: &Replica,
@@ -351,7 +365,7 @@ impl Waiters {
         self.follow_change(replica, entry, answers);
     }
 
-    /// Answers the proposal at this position, if it is still waiting.
+    /// Answers the proposal that waits for the index of `applied`, if there is one.
     fn complete(&mut self, replica: &Replica, applied: EntryId, result: Bytes, answers: &mut Answers) {
         let is_later = |first: &Proposed| first.id.index > applied.index;
         if self.proposed.front().is_none_or(is_later) {
@@ -370,7 +384,7 @@ impl Waiters {
         answers.push((first.ticket, outcome));
     }
 
-    /// Is the change complete, or was it replaced?
+    /// Answers the pending membership change if `entry` completes or replaces it.
     fn follow_change(&mut self, replica: &Replica, entry: &Entry, answers: &mut Answers) {
         let Some(changing) = &self.changing else { return };
         let is_simple = |payload: &Payload| matches!(payload, Payload::Membership(next) if !next.is_joint());
@@ -386,7 +400,8 @@ impl Waiters {
         answers.extend(self.changing.take().map(|changing| (changing.ticket, outcome)));
     }
 
-    /// The state is the snapshot's now. Proposals that it covers may be in it or not: what was applied is not told apart.
+    /// Answers the proposals that an installed snapshot covers with `Unknown`, because a snapshot does not
+    /// show which entries it contains.
     pub(crate) fn on_installed(&mut self, snapshot: Index, answers: &mut Answers) {
         let is_covered = |first: &Proposed| first.id.index <= snapshot;
         while self.proposed.front().is_some_and(is_covered) {
@@ -406,12 +421,14 @@ impl Waiters {
         }
     }
 
-    /// Evaluates granted reads whose index is applied. Reads that need a later group clock wait for one stamp-only
-    /// entry, all together, and are evaluated again with the same stamp. Once there is no `room` left, or it `is_late`, each group serves
-    /// one a turn: the others wait for the next.
+    /// Evaluates the granted reads whose index is applied, and returns how many were answered.
     ///
-    /// A read with a later index within the `horizon` is answered too, if the state machine proves that the entries up to
-    /// that index cannot change the answer.
+    /// Reads that need a later group clock wait together for one entry that carries only a stamp, and are
+    /// then evaluated again with the same stamp. Once the byte budget `room` is used up or the turn
+    /// `is_late`, each group evaluates one read per turn, and the others wait for the next turn.
+    ///
+    /// A read with a later index within the `horizon` is answered too, if the state machine proves that the
+    /// entries up to that index cannot change the answer.
     pub(crate) fn serve<M: StateMachine>(
         &mut self,
         (replica, horizon): (&mut Replica, ReadHorizon),
@@ -502,7 +519,8 @@ impl Waiters {
         self.loading.front().map(|(load, _)| *load)
     }
 
-    /// Queues the reads whose loads have ended ahead of the others, so that they find their rows still cached.
+    /// Queues the reads whose loads have completed ahead of the others, so that they find their rows still
+    /// cached.
     pub(crate) fn on_loaded(&mut self, loaded: LoadId) {
         let ended = self
             .loading
@@ -513,13 +531,14 @@ impl Waiters {
         self.granted.splice(..0, resumed);
     }
 
-    /// True if reads could be evaluated now, but for the room.
+    /// Returns `true` if some granted reads are ready to be evaluated.
     pub(crate) fn has_reads_left(&self, horizon: ReadHorizon) -> bool {
         self.granted.iter().any(|granted| granted.is_due(horizon))
     }
 
-    /// Gives up on proposals whose outcome has not shown in time, and on reads that a follower's state is not ready for: one
-    /// that was removed from the group never will be.
+    /// Answers the requests that have timed out. These are proposals whose outcome is still unknown, and
+    /// reads whose index a follower has not applied in time. A follower that was removed from the group would
+    /// never apply it.
     pub(crate) fn give_up(&mut self, replica: &Replica, now: Instant, answers: &mut Answers) {
         if self.reads_until().is_some_and(|until| until <= now) {
             let late = self.granted.extract_if(.., |granted| granted.until <= now);
@@ -530,7 +549,8 @@ impl Waiters {
         if self.give_up_at.is_some_and(|until| until <= now) {
             self.give_up_at = None;
             self.give_up_change(answers);
-            // Not all that is counted: proposals of this turn may have arrived already.
+            // Do not reset `bytes` to zero, because it may already include proposals that arrived in this
+            // turn.
             for lost in self.proposed.drain(..) {
                 self.bytes -= lost.bytes;
                 answers.push((lost.ticket, Outcome::Unknown));
@@ -538,7 +558,7 @@ impl Waiters {
         }
     }
 
-    /// When to give up next.
+    /// Returns the time at which the next pending request times out.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.give_up_at.into_iter().chain(self.reads_until()).min()
     }
@@ -548,7 +568,8 @@ impl Waiters {
         waiting.map(|granted| granted.until).min()
     }
 
-    /// Answers everyone: the worker stops, or the replica is gone.
+    /// Answers all pending requests because the worker stops or the replica is destroyed. Proposals that are
+    /// already in the log get `Unknown`, and all other requests get `refused`.
     pub(crate) fn dismiss(&mut self, refused: &Outcome, answers: &mut Answers) {
         let all = std::mem::take(self);
         let arriving = all.arriving.tickets.into_iter().map(|(ticket, _)| ticket);
@@ -564,7 +585,7 @@ impl Waiters {
         (self.leads, self.counted) = (all.leads, all.counted);
     }
 
-    /// The invariants of the type, after a turn.
+    /// Asserts the invariants of the pending requests at the end of a turn.
     pub(crate) fn check(&self, group: GroupId, applied: Index) {
         assert!(
             self.arriving.tickets.is_empty() && self.arriving.reads.is_empty(),
@@ -572,30 +593,30 @@ impl Waiters {
         );
         assert!(
             !self.proposed.is_empty() || self.bytes == 0,
-            "{group}: {} bytes of nothing wait",
+            "{group}: {} bytes are counted, but no proposal is pending",
             self.bytes
         );
         if let (Some(first), Some(last)) = (self.proposed.front(), self.proposed.back()) {
             assert!(
                 first.id.index > applied,
-                "{group}: {} waits below applied",
+                "{group}: proposal {} is pending, but its index is applied",
                 first.id
             );
             assert!(
                 first.id.index <= last.id.index,
-                "{group}: {} waits before {}",
+                "{group}: pending proposals {} and {} are out of order",
                 first.id,
                 last.id
             );
             assert!(
                 self.leads || self.give_up_at.is_some(),
-                "{group}: waits for nothing"
+                "{group}: proposals are pending without leadership or a timeout"
             );
         }
     }
 
-    /// Gives up on proposals at and after `first`, which our log does not hold: another leader's log replaced them
-    /// here, but they may still be committed if its term never commits anything.
+    /// Answers the proposals at and after index `first` with `Unknown`. Another leader's log has replaced
+    /// them here, but they may still be committed if that leader's term never commits anything.
     fn give_up_from(&mut self, first: Index, answers: &mut Answers) {
         if self
             .changing
@@ -634,7 +655,8 @@ impl Waiters {
     }
 }
 
-/// Another entry is committed at the position of a proposal, so it never will be (Raft §5.4.3): a definite refusal.
+/// Returns the outcome of a proposal at whose index another entry was committed. The proposal can never be
+/// committed (Raft §5.4.3), so this is a definite refusal.
 fn replaced(replica: &Replica) -> Outcome {
     let refused = Refused::NotLeader(replica.leader());
     Outcome::Refused(refusal(replica, refused))

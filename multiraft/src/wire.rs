@@ -1,15 +1,16 @@
-//! The byte form of what travels between nodes: one frame carries the messages of many groups, and what their nodes
-//! tell each other about who lives where ([`Notice`]).
-//! Versioned, checked, never trusted: decoding returns errors and never panics. How frames reach the other node
-//! (and who that is) is the network's business; so is protection against flipped bits (QUIC authenticates every
-//! packet), which is why a frame has no checksum of its own.
+//! The wire format of the frames that nodes exchange.
+//!
+//! One frame carries the Raft messages of many groups, and the [`Notice`]s with which nodes report where
+//! replicas exist. The format is versioned, and the decoder does not trust its input. It returns errors and
+//! never panics. The network is responsible for delivering frames, for identifying their sender and for
+//! detecting flipped bits. QUIC authenticates every packet, so a frame has no checksum of its own.
 //!
 //! ```text
 //! frame    = version u8, messages u32 LE (upper bit: the sender is short of disk space), message*
 //!          | version u8, 2^30 as u32 LE, beat
-//! beat     = incarnation, breaks, number: varint | 0, or 1 and the receiver's beat that was heard: incarnation, number
+//! beat     = incarnation, breaks, number: varint | 0, or 1 and the last beat received: incarnation, number
 //! message  = group, from, to: varint | kind u8 | term: varint | fields of the kind
-//! notice   = group, from, to: varint | kind u8 | fields of the kind: counted as a message, stands where one does
+//! notice   = group, from, to: varint | kind u8 | fields of the kind (counted and placed like a message)
 //! contact  = length: varint | descriptor
 //! absent   = lowest: varint
 //! ask      = last.index, last.term: varint
@@ -18,16 +19,18 @@
 //! entry    = kind u8 | message term - term: varint | stamp ~ stamp before | payload length: varint
 //! ```
 //!
-//! `a ~ b` is the zigzag varint of the difference: one byte as a rule. Indexes of entries are implied. Payloads stand
-//! after all entries of their append, so that a receiver needs one slice per append, and a sender can hand over large
-//! payloads uncopied, each as a chunk of its own ([`Frame::chunks`]).
+//! `a ~ b` is the zigzag varint of the difference, which usually takes one byte. The indexes of entries are
+//! implied. Payloads follow all entries of their append, so that a receiver needs only one slice per append.
+//! This also lets a sender pass each large payload as a separate chunk without copying it
+//! ([`Frame::chunks`]).
 //!
-//! **Copy or pin.** A payload sliced out of a frame keeps the whole frame alive. Log tails evict first in, first out,
-//! so a frame's payloads of *one* group die together, but a group that falls silent keeps its last payloads for long:
-//! ten thousand silent groups, each pinning a different 1 MiB frame, would hold 10 GiB for a megabyte of log. So a
-//! payload block is sliced only when its frame is small ([`PIN_FRAME_BYTES_MAX`]) or when it is at least a quarter of
-//! the frame; otherwise it is copied, once per append, into a buffer of its own. What a log holds in memory is thus at
-//! most four times what its limits count. A state machine that keeps a part of a payload should copy that part.
+//! **Copy or pin.** A payload that is sliced out of a frame keeps the whole frame in memory. Log tails evict
+//! their oldest entries first, so a frame's payloads for *one* group are freed together. But an idle group
+//! keeps its last payloads for a long time. Ten thousand idle groups that each pin a different 1 MiB frame
+//! would hold 10 GiB for a megabyte of log. So the payloads of an append are sliced only if the frame is
+//! small ([`PIN_FRAME_BYTES_MAX`]) or if they make up at least a quarter of it. Otherwise they are copied
+//! into one new buffer per append. A log thus holds at most four times the memory that its limits count. A
+//! state machine that keeps part of a payload should copy that part.
 //!
 //! [`PIN_FRAME_BYTES_MAX`]: crate::limits::PIN_FRAME_BYTES_MAX
 
@@ -49,79 +52,87 @@ pub(crate) mod frame;
 #[cfg(test)]
 mod tests;
 
-/// The version this build writes, and the only one it reads.
+/// The version of the wire format that this build writes, and the only one that it reads.
 pub const VERSION: u8 = 4;
 
-/// By how much a frame may exceed the last one without being moved in memory.
+/// The bytes that a frame's buffer reserves beyond the size of the previous frame, to avoid a reallocation.
 const FRAME_ROOM_SPARE: usize = 64;
 
 /// One Raft message and the group it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMessage {
-    /// The group.
+    /// The group that the message belongs to.
     pub group: GroupId,
-    /// The message.
+    /// The Raft message, with its sender, receiver and term.
     pub envelope: Envelope,
 }
 
-/// What one node tells another about the replicas of a group, beside Raft: who is a member, who is gone. The rules that
-/// say when each is sent, and what it may bring about, are in `worker::lifecycle`. All of them may be lost, doubled, late.
+/// A message outside the Raft protocol with which nodes report that a replica was added, was removed or does
+/// not exist.
+///
+/// A notice may be lost, duplicated or delayed. `worker::lifecycle` has the rules for when each one is sent
+/// and what it causes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// The group.
+    /// The group that the notice concerns.
     pub group: GroupId,
-    /// The replica it is said for. In [`Saying::Absent`], the one that is not there.
+    /// The replica on whose behalf the notice is sent. In [`Saying::Absent`], this is the replica that does
+    /// not exist.
     pub from: ReplicaId,
-    /// The replica it is about. In [`Saying::Absent`], the one that had spoken to `from`.
+    /// The replica that the notice is addressed to. In [`Saying::Absent`], this is the replica that had sent
+    /// a message to `from`.
     pub to: ReplicaId,
-    /// What is said.
+    /// The kind of the notice, and its data.
     pub saying: Saying,
 }
 
-/// What a [`Notice`] says.
+/// The kind of a [`Notice`], and its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Saying {
-    /// `to` is a member, as applied, and the only one on your node. Goes with what a replica says to a member that it never
-    /// heard: votes asked for, and a leader's heartbeats.
+    /// In the sender's applied membership, `to` is a member and the only one on the receiving node. This
+    /// notice accompanies vote requests and heartbeats to a member from which the sender has never received a
+    /// message.
     Contact {
-        /// What the sender's state machine knows about the group (its range descriptor).
+        /// The group's descriptor according to the sender's state machine.
         descriptor: Bytes,
     },
-    /// `to` was a member and is not any more, as applied.
+    /// The sender has applied the removal of `to` from the group.
     Gone,
-    /// `from` does not live here.
+    /// The replica `from` does not exist on the sending node.
     Absent {
-        /// No replica of the group with a lower id will ever live here.
+        /// The sending node will never host a replica of the group with a lower ID than this.
         lowest: ReplicaId,
     },
-    /// Is `from` still a member?
+    /// The replica `from` asks whether it is still a member.
     Ask {
-        /// Its last entry; if the one that added it is still to come, a position after all that its term can hold.
+        /// The last entry of `from`. If it has not yet received the entry that added it, this is the highest
+        /// possible position in its term.
         last: EntryId,
     },
 }
 
-/// What a frame holds.
+/// The decoded contents of a frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// In the order in which they were put in.
+    /// The notices, in the order in which they were added.
     pub notices: Vec<Notice>,
-    /// In the order in which they were put in.
+    /// The Raft messages, in the order in which they were added.
     pub messages: Vec<GroupMessage>,
-    /// The sender is short of disk space.
+    /// Whether the sending node is short of disk space.
     pub is_short: bool,
-    /// The sender is there; nothing else stands beside it. Boxed: few frames are one.
+    /// The sender's node heartbeat. A frame with a beat contains nothing else. The beat is boxed because few
+    /// frames have one.
     pub beat: Option<Box<Beat>>,
 }
 
 impl Contents {
-    /// True when it says nothing about any group.
+    /// Returns `true` if the frame has neither messages nor notices.
     pub fn is_empty(&self) -> bool {
         self.notices.is_empty() && self.messages.is_empty()
     }
 }
 
-/// A frame with nothing but a beat.
+/// Encodes a frame that contains only the node heartbeat `beat`.
 pub fn beat_frame(beat: Beat) -> Frame {
     let mut out = vec![VERSION];
     out.extend_from_slice(&BEAT_MARK.to_le_bytes());
@@ -136,8 +147,10 @@ pub fn beat_frame(beat: Beat) -> Frame {
     Frame::from(vec![Bytes::from(out)])
 }
 
-/// The lane a message travels on. Every append takes the entries lane, the empty ones too: an append that only carries
-/// a commit index must not overtake the entries it follows, or the follower would reject it.
+/// Returns the lane on which `message` travels.
+///
+/// Every append uses the entries lane, even an empty one. An append that carries only a commit index must not
+/// overtake the entries before it, or the follower would reject it.
 pub fn lane_of(message: &Message) -> Lane {
     match message {
         Message::Append { .. } => Lane::Entries,
@@ -145,22 +158,28 @@ pub fn lane_of(message: &Message) -> Lane {
     }
 }
 
-/// Collects messages into one frame.
+/// Encodes messages and notices into one frame.
 #[derive(Debug, Default)]
 pub struct FrameEncoder {
-    /// The header and everything but the large payloads.
+    /// The encoded frame without its large payloads.
     buffer: Vec<u8>,
-    /// Large payloads, and where in `buffer` each of them belongs.
+    /// The large payloads, each with the offset in `buffer` at which it belongs.
     large: Vec<(usize, Bytes)>,
     large_bytes: usize,
     messages: u32,
     is_short: bool,
-    /// What the last frame took, and a little more: the next one will be like it.
+    /// The capacity to reserve for the next frame, which is slightly more than the size of the last one.
     room: usize,
 }
 
 impl FrameEncoder {
-    /// Appends a message.
+    /// Appends a Raft message of `group` to the frame.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an append has more than [`ENTRIES_MAX`] entries, or if they are not consecutive. Also panics
+    /// if an entry has a later term than the message, a payload above [`PAYLOAD_BYTES_MAX`], or a membership
+    /// above [`MEMBERS_MAX`].
     pub fn push(&mut self, group: GroupId, envelope: &Envelope) {
         let kind = kind_of(&envelope.message);
         self.begin((group, envelope.from, envelope.to), kind);
@@ -168,7 +187,11 @@ impl FrameEncoder {
         self.put_message(envelope);
     }
 
-    /// Appends a notice.
+    /// Appends a notice to the frame.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the notice has a descriptor of more than [`DESCRIPTOR_BYTES_MAX`] bytes.
     pub fn push_notice(&mut self, notice: &Notice) {
         let Notice {
             group,
@@ -187,7 +210,7 @@ impl FrameEncoder {
             Saying::Contact { descriptor } => {
                 assert!(
                     descriptor.len() <= DESCRIPTOR_BYTES_MAX,
-                    "a descriptor of {} bytes",
+                    "a descriptor of {} bytes is too large for a frame",
                     descriptor.len()
                 );
                 put_varint(&mut self.buffer, descriptor.len() as u64);
@@ -212,27 +235,31 @@ impl FrameEncoder {
         out.push(kind);
     }
 
-    /// Bytes so far.
+    /// Returns the current size of the frame in bytes.
     pub fn len(&self) -> usize {
         self.buffer.len() + self.large_bytes
     }
 
-    /// True before the first message.
+    /// Returns `true` if the frame has neither messages nor notices yet.
     pub fn is_empty(&self) -> bool {
         self.messages == 0
     }
 
-    /// How many messages it holds, notices among them.
+    /// Returns the number of messages and notices in the frame.
     pub fn messages(&self) -> u32 {
         self.messages
     }
 
-    /// Whether frames closed from now on say that this node is short of disk space.
+    /// Sets whether the frames that are closed from now on report that this node is short of disk space.
     pub fn set_short(&mut self, is_short: bool) {
         self.is_short = is_short;
     }
 
-    /// Closes the frame. The encoder starts over.
+    /// Closes and returns the frame, and resets the encoder for the next one.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the frame is empty.
     pub fn finish(&mut self) -> Frame {
         assert!(self.messages > 0, "a frame holds at least one message");
         let mark = if self.is_short { SHORT_MARK } else { 0 };
@@ -315,7 +342,7 @@ impl FrameEncoder {
     fn put_entries(&mut self, term: Term, previous: EntryId, entries: &[Entry]) {
         assert!(
             entries.len() <= ENTRIES_MAX,
-            "an append of {} entries",
+            "an append of {} entries is too large for a frame",
             entries.len()
         );
         put_varint(&mut self.buffer, entries.len() as u64);
@@ -336,7 +363,7 @@ impl FrameEncoder {
     fn put_payload(&mut self, payload: &Bytes) {
         assert!(
             payload.len() <= PAYLOAD_BYTES_MAX,
-            "a payload of {} bytes",
+            "a payload of {} bytes is too large for a frame",
             payload.len()
         );
         if payload.len() < CHUNK_BYTES_MIN {
@@ -348,7 +375,7 @@ impl FrameEncoder {
     }
 }
 
-/// The header of a snapshot's stream.
+/// Encodes the header of a snapshot stream.
 pub(crate) fn encode_address(address: &Address) -> Bytes {
     let mut out = vec![VERSION];
     let Address {
@@ -374,7 +401,7 @@ pub(crate) fn decode_address(header: &Bytes) -> Result<Address, DecodeError> {
     reader.end().map(|()| address)
 }
 
-/// The first piece of a snapshot's stream.
+/// Encodes the first piece of a snapshot stream, or returns an error if it exceeds `HEAD_BYTES_MAX`.
 pub(crate) fn encode_head(head: &SnapshotHead) -> Result<Bytes, String> {
     let mut out = vec![VERSION];
     put_entry_id(&mut out, head.snapshot);
@@ -382,7 +409,7 @@ pub(crate) fn encode_head(head: &SnapshotHead) -> Result<Bytes, String> {
     out.extend_from_slice(&head.descriptor);
     match out.len() {
         0..=HEAD_BYTES_MAX => Ok(out.into()),
-        bytes => Err(format!("a head of {bytes} bytes")),
+        bytes => Err(format!("the snapshot's head is too large: {bytes} bytes")),
     }
 }
 
@@ -395,7 +422,8 @@ pub(crate) fn decode_head(piece: &Bytes) -> Result<SnapshotHead, DecodeError> {
     })
 }
 
-/// The answer to a snapshot: how far the receiver is.
+/// Encodes a log index as eight little-endian bytes, for the response to a snapshot or to a checkpoint
+/// request.
 pub(crate) fn encode_position(position: Index) -> Bytes {
     Bytes::copy_from_slice(&position.0.to_le_bytes())
 }
@@ -405,7 +433,12 @@ pub(crate) fn decode_position(answer: &[u8]) -> Option<Index> {
     (number <= ORDINAL_MAX).then_some(Index(number))
 }
 
-/// Decodes a frame. Payloads are slices of it, or of one copy per append (see the module's text).
+/// Decodes a frame. Payloads are slices either of `frame` or of one copy per append, as the [module
+/// documentation](self) explains.
+///
+/// # Errors
+///
+/// Returns an error if the frame has another version, is malformed, or exceeds a limit.
 pub fn decode(frame: &Bytes) -> Result<Contents, DecodeError> {
     if frame.len() > FRAME_BYTES_MAX {
         return Err(DecodeError::TooMany("bytes"));
@@ -445,24 +478,24 @@ pub fn decode(frame: &Bytes) -> Result<Contents, DecodeError> {
     }
 }
 
-/// Why a frame is not one.
+/// The reason why a frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// Written by a version this build does not read.
+    /// The frame has a version that this build does not read.
     Version(u8),
-    /// It ends in the middle of something.
+    /// The frame ends in the middle of a field or a payload.
     Truncated,
-    /// A varint of more than 64 bits, or with useless zero bytes at its end.
+    /// A varint has more than 64 bits, or has redundant zero bytes at its end.
     Varint,
-    /// A flag that is neither 0 nor 1.
+    /// A flag is neither 0 nor 1.
     Flag(u8),
-    /// No message or entry of this kind exists in this version.
+    /// A message or an entry has a kind that does not exist in this version.
     Kind(u8),
-    /// A number that no such field can have.
+    /// The named field has a value outside its valid range.
     Range(&'static str),
-    /// More of something than a frame may hold, or than its bytes can.
+    /// The count of the named items exceeds its limit, or exceeds what the remaining bytes can hold.
     TooMany(&'static str),
-    /// Bytes after the last message.
+    /// There are extra bytes after the last message.
     Trailing,
 }
 
@@ -470,31 +503,34 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DecodeError::Version(version) => {
-                write!(f, "frame of version {version}, this build reads {VERSION}")
+                write!(
+                    f,
+                    "the frame has version {version}, but this build reads only version {VERSION}"
+                )
             }
-            DecodeError::Truncated => write!(f, "frame ends early"),
+            DecodeError::Truncated => write!(f, "the frame is truncated"),
             DecodeError::Varint => write!(f, "malformed varint"),
             DecodeError::Flag(flag) => write!(f, "flag {flag} is neither 0 nor 1"),
-            DecodeError::Kind(kind) => write!(f, "unknown kind {kind}"),
+            DecodeError::Kind(kind) => write!(f, "unknown message or entry kind {kind}"),
             DecodeError::Range(field) => write!(f, "{field} out of range"),
             DecodeError::TooMany(what) => write!(f, "too many {what}"),
-            DecodeError::Trailing => write!(f, "bytes after the last message"),
+            DecodeError::Trailing => write!(f, "unexpected bytes after the last message"),
         }
     }
 }
 
 impl std::error::Error for DecodeError {}
 
-/// Walks a frame. Every read is checked against its end.
+/// A cursor over a frame that checks every read against the frame's end.
 struct Reader<'a> {
     frame: &'a Bytes,
     at: usize,
-    /// Payload lengths of the append being read; kept to be filled again.
+    /// The payload lengths of the append that is being decoded. The allocation is reused for each append.
     lengths: Vec<usize>,
 }
 
 impl<'a> Reader<'a> {
-    /// At the first byte after the version.
+    /// Checks the version byte of `frame`, and returns a reader that is positioned after it.
     fn of_version(frame: &'a Bytes) -> Result<Reader<'a>, DecodeError> {
         let mut reader = Reader {
             frame,
@@ -531,7 +567,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A message or a notice.
+    /// Reads one message or notice, and adds it to `contents`.
     fn part(&mut self, contents: &mut Contents) -> Result<(), DecodeError> {
         let group = GroupId(self.varint()?);
         let from = ReplicaId(self.varint()?);
@@ -559,7 +595,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// None: this kind is a message's.
+    /// Reads the fields of a notice of this `kind`. Returns `None` if `kind` does not denote a notice.
     fn saying(&mut self, kind: u8) -> Result<Option<Saying>, DecodeError> {
         Ok(match kind {
             CONTACT => Some(Saying::Contact {
@@ -576,7 +612,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A copy: it is kept longer than its frame.
+    /// Reads a descriptor. It is copied because it outlives its frame.
     fn descriptor(&mut self) -> Result<Bytes, DecodeError> {
         let length = self.varint()?;
         let length = self.capped(length, DESCRIPTOR_BYTES_MAX, 1, "descriptor bytes")?;
@@ -647,7 +683,8 @@ impl Reader<'_> {
         })
     }
 
-    /// The entries of an append; commands still without their bytes, whose lengths are left in `lengths`.
+    /// Reads the entries of an append, and stores their payload lengths in `lengths`. The payloads stay empty
+    /// until `fill_payloads` is called.
     fn entries(&mut self, term: Term, previous: EntryId) -> Result<Vec<Entry>, DecodeError> {
         let count = self.varint()?;
         let count = self.capped(count, ENTRIES_MAX, ENTRY_BYTES_MIN, "entries")?;
@@ -688,7 +725,8 @@ impl Reader<'_> {
     }
 
     fn fill_payloads(&mut self, entries: &mut [Entry]) -> Result<(), DecodeError> {
-        let total: usize = self.lengths.iter().sum(); // at most ENTRIES_MAX * PAYLOAD_BYTES_MAX = 2^40
+        // The sum cannot overflow, because it is at most ENTRIES_MAX * PAYLOAD_BYTES_MAX = 2^40.
+        let total: usize = self.lengths.iter().sum();
         let mut block = self.block(total)?;
         let mut lengths = self.lengths.iter();
         for entry in entries {
@@ -700,7 +738,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The next `length` bytes: a slice of the frame, or a copy when a slice would pin too much.
+    /// Reads the next `length` bytes as a slice of the frame, or as a copy if a slice would pin too much
+    /// memory.
     fn block(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         let from = self.at;
         if length > self.remaining() {
@@ -759,7 +798,8 @@ impl Reader<'_> {
         in_range(index, "index").map(Index)
     }
 
-    /// A number that something adds to later: so far from the end that nothing can overflow.
+    /// Reads a counter such as an index or a term, and checks that it is small enough for later additions not
+    /// to overflow.
     fn ordinal(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         in_range(self.varint()?, what)
     }
@@ -805,7 +845,8 @@ impl Reader<'_> {
         Ok(array)
     }
 
-    /// A count that is within its limit and that the remaining bytes can hold: room may be reserved for it.
+    /// Checks that `count` is at most `max`, and that the remaining bytes can hold that many items of `each`
+    /// bytes. It is then safe to allocate for `count` items.
     fn capped(&self, count: u64, max: usize, each: usize, what: &'static str) -> Result<usize, DecodeError> {
         match usize::try_from(count) {
             Ok(count) if count <= max && count <= self.remaining() / each => Ok(count),
@@ -845,7 +886,8 @@ fn kind_of(message: &Message) -> u8 {
     }
 }
 
-/// An entry without its bytes. `stamp` is the stamp before it, then its own.
+/// Encodes an entry without its command bytes. `stamp` holds the previous entry's stamp, and is updated to
+/// this entry's.
 fn put_entry(out: &mut Vec<u8>, message_term: Term, stamp: &mut u64, entry: &Entry) {
     let behind = message_term.0.checked_sub(entry.id.term.0);
     let behind = behind.expect("no leader sends an entry of a later term than its own");
@@ -870,7 +912,7 @@ fn put_entry(out: &mut Vec<u8>, message_term: Term, stamp: &mut u64, entry: &Ent
 fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     assert!(
         membership.nodes.len() <= MEMBERS_MAX,
-        "a membership of {}",
+        "a membership of {} replicas is too large for a frame",
         membership.nodes.len()
     );
     for replicas in [&membership.voters, &membership.outgoing, &membership.learners] {
@@ -891,7 +933,7 @@ fn put_entry_id(out: &mut Vec<u8>, id: EntryId) {
     put_varint(out, id.term.0);
 }
 
-/// `value ~ from`: wraps, so any two numbers will do.
+/// Encodes `value - from` as a zigzag varint. The subtraction wraps, so any two numbers can be encoded.
 fn put_difference(out: &mut Vec<u8>, value: u64, from: u64) {
     let difference = value.wrapping_sub(from);
     let sign = (difference >> 63).wrapping_neg();
@@ -906,21 +948,22 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// No index, term or round of a real log comes near it.
+/// The largest index, term or round that the decoder accepts. No real log comes near it.
 pub(crate) const ORDINAL_MAX: u64 = 1 << 60;
 const HEADER_BYTES: usize = 5;
-/// In the count of messages: the sender is short of disk space.
+/// The bit in a frame's message count that reports that the sender is short of disk space.
 const SHORT_MARK: u32 = 1 << 31;
-/// In its place: no messages, but a beat.
+/// The value that replaces the message count in a frame that holds a node heartbeat.
 const BEAT_MARK: u32 = 1 << 30;
 const _: () = assert!(MESSAGES_MAX < BEAT_MARK as usize);
 const _: () = assert!(
     raft_core::MEMBERS_MAX <= MEMBERS_MAX,
     "what raft-core appends must fit into a frame"
 );
-/// Group, from, to, kind: a notice that somebody is gone.
+/// The size of the smallest message, a `Gone` notice, which has one byte each for its group, sender, receiver
+/// and kind.
 const MESSAGE_BYTES_MIN: usize = 4;
-/// Kind, term, stamp.
+/// The size of the smallest entry, which has one byte each for its kind, term and stamp.
 const ENTRY_BYTES_MIN: usize = 3;
 
 const PRE_VOTE: u8 = 1;
@@ -935,7 +978,7 @@ const HEARTBEAT_REPLY: u8 = 9;
 const TIMEOUT_NOW: u8 = 10;
 const READ_INDEX: u8 = 11;
 const READ_INDEX_REPLY: u8 = 12;
-/// As `HEARTBEAT` and `HEARTBEAT_REPLY`, and the group may fall silent.
+/// The variants of `HEARTBEAT` and `HEARTBEAT_REPLY` that also signal that the group may quiesce.
 const HEARTBEAT_REST: u8 = 13;
 const HEARTBEAT_REPLY_RESTS: u8 = 14;
 const CONTACT: u8 = 32;

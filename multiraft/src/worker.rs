@@ -1,20 +1,26 @@
-//! The worker: one thread's groups, and the turn they take together. Sans-IO: it is told the time, it is handed what
-//! arrived, it calls the three traits and never waits. How the thread sleeps between turns is the host's business.
+//! The worker, which drives the Raft groups of one thread in turns.
 //!
-//! A turn costs what its touched groups cost. A group nobody spoke to, and whose deadline has not come, is not looked
-//! at; a thousand silent groups are as cheap as none.
+//! The worker performs no I/O itself and never waits. The host gives it the time and the events that have
+//! arrived, and the worker calls the storage, the network and the state machine. The host decides how the
+//! thread sleeps between turns. [`Worker::turn`] lists the steps of a turn, and the submodules implement
+//! them.
 //!
-//! **Entry cache.** Each replica keeps the tail of its log in memory (`Options::tail_bytes_max`), so that followers a
-//! little behind are served without reading a disk. That tail is this crate's entry cache; there is no second copy.
-//! The worker divides [`WorkerOptions::tail_bytes`] among its groups when they are made: an equal share for each, not
-//! below [`TAIL_BYTES_PER_GROUP_MIN`], not above the replica's own maximum. A silent group's tail shrinks to what is
-//! not yet applied and durable plus its share, so the sum is bounded by the budget, or by the minimum times the groups.
-//! Entries that every member has leave it at once, so as a rule it holds only what is under way.
+//! The cost of a turn depends only on the groups that have work in it, which are called *touched*. The worker
+//! does not visit a group that has no event and whose deadline has not come, so a thousand idle groups cost
+//! as little as none.
 //!
-//! **Losing leadership.** A proposal that waits when its leader steps down is not answered at once: the next leader
-//! usually commits it within an election. It is `Answered` when its own entry is applied here, refused as `NotLeader`
-//! (definitely without effect) when another entry is applied at its index, and `Unknown` when neither happened within
-//! [`WorkerOptions::patience`].
+//! **Entry cache.** Each replica keeps the tail of its log in memory (`Options::tail_bytes_max`), so that it
+//! can serve followers that lag slightly without reading the disk. This tail is the only entry cache in the
+//! crate. The worker divides [`WorkerOptions::tail_bytes`] among its groups when it starts them. Each gets an
+//! equal share, but no less than `TAIL_BYTES_PER_GROUP_MIN` and no more than the replica's own maximum. The
+//! tail of an idle group shrinks to its share plus the entries that are not yet applied and durable. The
+//! total is therefore bounded by the budget, or by the minimum times the number of groups. Entries that every
+//! member has are evicted at once, so the tail usually holds only entries in flight.
+//!
+//! **Losing leadership.** When a leader steps down, its pending proposals are not answered at once, because
+//! the next leader usually commits them within one election. A proposal is `Answered` when its own entry is
+//! applied here. It is refused with `NotLeader`, and definitely had no effect, when another entry is applied
+//! at its index. Its outcome is `Unknown` if neither happens within [`WorkerOptions::patience`].
 
 mod applying;
 mod backpressure;
@@ -68,7 +74,8 @@ use std::collections::BTreeSet;
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 
-/// One thread's groups.
+/// Drives the Raft groups of one thread. The host calls [`turn`](Self::turn) whenever events have arrived or
+/// a deadline has come.
 #[derive(Debug)]
 pub struct Worker<S, N, M> {
     options: WorkerOptions,
@@ -104,21 +111,31 @@ pub struct Worker<S, N, M> {
     counters: Counters,
 }
 
-/// Looked up several times for every group that a turn touches: by hash, and iterated in an order that history alone decides.
+/// The groups of a worker by ID. This is a hash map because a turn looks up each touched group several times.
+/// Its iteration order is deterministic, because it depends only on the order of insertions and removals.
 type Groups = IndexMap<GroupId, Box<Group>, BuildHasherDefault<IdHasher>>;
 
-/// Where the worker has to go.
+/// The list of groups that have work, and the state of the disk that is passed to each replica when it is
+/// visited.
 #[derive(Debug, Default)]
 struct Busy {
-    /// Groups with work for this turn, or for the next.
+    /// The groups that have work in this turn or in the next one.
     groups: Vec<GroupId>,
-    /// Since when the store has finished no batch, although one waits.
+    /// The time since which a batch has been in flight without the store completing any. `None` if no batch
+    /// is in flight.
     waiting_since: Option<Instant>,
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// A worker with what a restart found. Every group has work in the first turn: committed entries to apply again,
-    /// and deadlines to arm.
+    /// Creates a worker for the groups that were `restored` from the storage.
+    ///
+    /// Every group has work in the first turn, in which it applies its committed entries again and arms its
+    /// timers.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `options.replica` fails [`Options::check`], if its `append_bytes_max` exceeds
+    /// [`APPEND_BYTES_MAX`], or if `restored` contains a group twice.
     pub fn new(
         storage: S,
         network: N,
@@ -131,12 +148,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         options
             .replica
             .check()
-            .expect("the options of replicas were checked");
+            .expect("the replica options must pass `Options::check`");
         let snapshots_max = options.snapshots_max;
         let append_bytes = options.replica.append_bytes_max;
         assert!(
             append_bytes <= APPEND_BYTES_MAX,
-            "appends of {append_bytes} bytes may not fit into a frame"
+            "append_bytes_max is {append_bytes} bytes, which is too large for a frame"
         );
         let is_in_process = network.is_in_process();
         let mut worker = Worker {
@@ -183,16 +200,31 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         worker
     }
 
-    /// One turn: everything that has already happened goes in, everything that follows goes out. Never blocks.
+    /// Runs one turn, which handles all events in `inbox` and all expired timers, and emits everything that
+    /// results from them. Never blocks.
     ///
-    /// Order matters: completions before messages (an acknowledgement may free a window a message needs), births too
-    /// (a message may already wait for the newborn), reads before proposals (a read never waits for the writes of its
-    /// own turn), control last. Frames leave and the batch is submitted before anything is applied: the network and
-    /// the disk work while the state machine does.
+    /// The order of the events matters:
+    ///
+    /// * Storage completions come before messages, because an acknowledged write may free a window that a
+    ///   message needs.
+    /// * Commands that create replicas also come before messages, because a message for the new replica may
+    ///   already be waiting.
+    /// * Reads come before proposals, so that a read never waits for the writes of its own turn.
+    /// * The other control commands come last.
+    ///
+    /// Frames are sent and the log batch is submitted before anything is applied, so that the network and the
+    /// disk work in parallel with the state machine.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the storage or the state machine breaks its contract, for example by completing batches out
+    /// of order.
     pub fn turn(&mut self, inbox: &mut Inbox, clock: &impl Clock) -> Turn {
         let events = inbox.drain();
         self.touched.clear();
-        self.begin(clock); // after the drain: a pause between must not make a lease look fresh
+        // The clock is read after the drain, so that a pause between the two cannot make an expired lease
+        // look valid.
+        self.begin(clock);
         self.check_liveness();
         for event in events {
             self.dispatch(event);
@@ -207,92 +239,97 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let room = std::mem::take(&mut self.touched);
         let touched = std::mem::replace(&mut self.busy.groups, room);
         for &group in &touched {
-            self.advance(group, clock); // requests in, `ready` out, folded with the other groups'
+            self.advance(group, clock); // Passes in the group's requests and collects its output.
         }
 
-        self.send(); // one frame per node and lane: may leave now
-        self.submit(); // one batch: what must be durable first, with what may leave only then
-        self.apply(clock); // committed and durable here
+        self.send(); // Sends one frame per node and lane.
+        self.submit(); // Submits one log batch, with the frames that must wait for its fsync.
+        self.apply(clock); // Applies the entries that are committed and durable here.
         let late = clock.now() + READS_TIME_SOFT;
         for &group in &touched {
-            self.finish_group(group, &|| clock.now() >= late); // reads that can be served, deadlines, invariants
+            // Serves the reads that are ready, arms the timer and checks invariants.
+            self.finish_group(group, &|| clock.now() >= late);
         }
-        self.destroy_removed(); // those whose own removal is applied
+        self.destroy_removed(); // Destroys the replicas that have applied their own removal.
         self.answer();
         self.checkpoint();
         self.shipping.start(&mut self.storage, &self.network);
-        self.resume_loaded(); // after this turn's last load was queued, so that its end wakes the worker
+        // This check follows the turn's last queued load, so that the completion of that load wakes the
+        // worker.
+        self.resume_loaded();
         self.end(touched, clock)
     }
 
-    /// Tells the worker the way into its own inbox: how the end of a snapshot's stream comes back. Without it, no snapshots
-    /// are sent.
+    /// Gives the worker a sender for its own inbox, through which outgoing snapshot streams report their
+    /// outcome. The worker sends no snapshots until this is called.
     pub fn connect(&mut self, back: InboxSender) {
         self.shipping.connect(back);
     }
 
-    /// Snapshots being sent, and waiting to be.
+    /// Returns the number of snapshots that are being sent, and the number that are queued.
     pub fn snapshots(&self) -> (usize, usize) {
         self.shipping.load()
     }
 
-    /// What the last turns counted.
+    /// Returns the worker's counters as of the last turn.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// A replica at a glance.
+    /// Returns the status of the local replica of `group`, or `None` if this worker does not run one.
     pub fn status(&self, group: GroupId) -> Option<Status> {
         self.groups.get(&group).map(|group| group.replica().status())
     }
 
-    /// The groups that live here, in order.
+    /// Returns the IDs of the groups that this worker runs, in ascending order.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         let ids: BTreeSet<GroupId> = self.groups.keys().copied().collect();
         ids.into_iter()
     }
 
-    /// The groups the last turn touched, in order.
+    /// Returns the IDs of the groups that had work in the last turn, in ascending order.
     pub fn touched(&self) -> &[GroupId] {
         &self.touched
     }
 
-    /// True once a turn has taken `Control::Stop`: everyone is answered, no turn need follow.
+    /// Returns `true` once a turn has handled `Control::Stop`. All requests have then been answered, and no
+    /// further turn is needed.
     pub fn is_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// False.
+    /// Always returns `false`.
     #[deprecated(note = "has no effect: a worker wakes for every report")]
     pub fn can_reports_wait(&self) -> bool {
         false
     }
 
-    /// Reads and proposals taken and not answered.
+    /// Returns the number of reads and proposals that the worker has accepted and not answered yet.
     pub fn waiting(&self) -> usize {
         self.requests.waiting
     }
 
-    /// Bytes of those proposals.
+    /// Returns the payload bytes of the proposals that the worker has accepted and not answered yet.
     pub fn waiting_bytes(&self) -> usize {
         self.requests.waiting_bytes
     }
 
-    /// The state machine.
+    /// Returns the state machine.
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// Lets the store write on this thread what the last turn submitted; see [`RaftStorage::write_here`].
+    /// Lets the store write the last turn's batch on the calling thread. See [`RaftStorage::write_here`].
     pub fn write_here(&mut self) {
         self.storage.write_here();
     }
 
-    /// The storage.
+    /// Returns the storage.
     pub fn storage(&self) -> &S {
         &self.storage
     }
 
+    /// Reads the clock and the store's free capacity for a new turn.
     fn begin(&mut self, clock: &impl Clock) {
         let now = clock.now().max(self.moment.now);
         self.moment = Moment { now, wall: None };
@@ -332,9 +369,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Wakes the groups whose deadline has come, and then those whose deadline is near: heartbeats may leave an eighth of their
-    /// interval early, never late. Leaders that sent theirs together go on so. A worker with thousands of them therefore wakes eight
-    /// times an interval, and a frame carries the heartbeats of many.
+    /// Ticks the groups whose deadline has come and, if there are any, also those whose deadline is near.
+    ///
+    /// A heartbeat may be sent up to an eighth of its interval early, but never late. Leaders that have sent
+    /// their heartbeats together keep doing so. A worker with thousands of leaders therefore wakes eight
+    /// times per interval, and one frame carries the heartbeats of many groups.
     fn fire_timers(&mut self) {
         let now = self.moment.now;
         let ahead = self.options.replica.heartbeat_interval / WAKES_PER_HEARTBEAT_MAX;
@@ -344,7 +383,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 continue;
             };
             if group.armed != Some(due) {
-                continue; // void: an earlier one took its place
+                continue; // This timer is stale, because an earlier deadline replaced it.
             }
             group.armed = None;
             until = now + ahead;
@@ -358,14 +397,18 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Hands the group its requests of this turn and folds what it asks for with what the others ask for.
+    /// Passes this turn's reads and proposals to a group's replica, and adds the replica's output to that of
+    /// the other groups.
     fn advance(&mut self, id: GroupId, clock: &impl Clock) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
-        group.enter(self.busy.waiting_since); // reports that came since may have said that the disk moves
+        // Updates the replica's view of the disk, because a batch may have completed since the group was
+        // touched.
+        group.enter(self.busy.waiting_since);
         group.ask(self.moment.now, &mut self.ids.read, &mut self.requests.answers);
         let stamp = match (group.waiters.need_stamp(), group.replica().is_leader()) {
             (true, true) => self.machine.stamp(id, self.moment.wall(clock)),
-            (true, false) => self.moment.wall(clock).max(self.machine.clock(id)), // reads at a follower, at most
+            // A follower needs a stamp only for reads.
+            (true, false) => self.moment.wall(clock).max(self.machine.clock(id)),
             (false, _) => Stamp(0),
         };
         let moment = self.moment;
@@ -396,6 +439,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.fold(id, ready);
     }
 
+    /// Serves a group's ready reads, arms its timer and checks its invariants at the end of its visit.
     fn finish_group(&mut self, id: GroupId, is_late: &dyn Fn() -> bool) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         group.leave();
@@ -405,7 +449,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.counters.reads += group.serve(id, &mut self.machine, now, room, &mut self.requests.answers);
         let has_reads_left = self.requests.reads_room == 0 && group.has_reads_left();
         if group.replica().has_ready() || has_reads_left {
-            touch(&mut self.busy, id, group); // a turn of its own, at once: outputs leave in the order of the turn
+            // The group gets another turn at once, because output may only be emitted in the order of a
+            // turn's steps.
+            touch(&mut self.busy, id, group);
         }
         self.applying.wait(id, group.waiters.awaited_load());
         let due = group.deadline();
@@ -413,6 +459,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         group.check(id);
     }
 
+    /// Completes the turn's report, including the deadline of the next turn.
     fn end(&mut self, touched: Vec<GroupId>, clock: &impl Clock) -> Turn {
         self.counters.refusals = self.allowance.refusals;
         self.counters.touched += touched.len() as u64;
@@ -437,7 +484,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 }
 
-/// Notes that the group has work, once, and gives its replica.
+/// Adds the group to the list of groups with work, unless it is already listed, and returns its replica.
 fn touch<'a>(busy: &mut Busy, id: GroupId, group: &'a mut Group) -> &'a mut Replica {
     let (is_new, replica) = group.enter(busy.waiting_since);
     if is_new {

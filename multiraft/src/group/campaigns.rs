@@ -3,11 +3,11 @@
 use crate::limits::{CHILD_CAMPAIGN_INTERVAL, CHILD_CAMPAIGNS_MAX};
 use crate::types::Instant;
 
-/// Campaigns for a newborn group, led by whoever leads its parent.
+/// The schedule on which the node that leads a split's parent campaigns in the new group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChildCampaigns {
     campaigns: u32,
-    /// When the next one is due.
+    /// The time at which the next campaign is due.
     pub(crate) next: Instant,
 }
 
@@ -19,7 +19,8 @@ impl ChildCampaigns {
         }
     }
 
-    /// None: from now on election timeouts decide.
+    /// Returns the schedule after one more campaign, with the interval doubled. Returns `None` after the last
+    /// campaign, when election timeouts take over.
     pub(crate) fn again(self, now: Instant) -> Option<ChildCampaigns> {
         (self.campaigns < CHILD_CAMPAIGNS_MAX).then(|| ChildCampaigns {
             campaigns: self.campaigns + 1,

@@ -8,16 +8,16 @@ use crate::machine::LoadId;
 use crate::types::{Entry, Index};
 use raft_core::Replica;
 
-/// The loads that the entries of one group need.
+/// The disk loads that the committed entries of one group need before they can be applied.
 #[derive(Debug, Default)]
 pub(crate) struct GroupLoads {
-    /// The load until whose end the replica hands out no entries.
+    /// The load that must complete before the replica hands out more committed entries.
     pub(crate) awaited: Option<LoadId>,
-    /// The last entry of the batch that was deferred last.
+    /// The index of the last entry in the most recently deferred batch.
     batch_end: Index,
-    /// The number of times the deferred batch has waited.
+    /// The number of times that the deferred batch has waited for a load.
     pub(crate) rounds: u8,
-    /// The number of times that the limit for a batch is halved.
+    /// The number of times that `BATCH_ENTRIES_MAX` is halved to get this group's batch size.
     halvings: u32,
     /// The number of further log writes that are prefetched if none of them needs a load.
     pub(crate) prefetches: u8,

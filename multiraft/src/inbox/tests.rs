@@ -1,4 +1,5 @@
-//! Order by class, bounds, and one wake per sleep.
+//! Tests that the inbox orders events by class, enforces its limits, and wakes a sleeping worker exactly
+//! once.
 
 use super::*;
 use crate::storage::{BatchId, Birth, Completion};
@@ -165,7 +166,7 @@ fn a_flooded_group_leaves_room_for_the_others() {
         ..InboxLimits::default()
     };
     let (mut inbox, sender) = Inbox::new(limits, Arc::new(SilentBell));
-    // How many of these proposals to a group are taken.
+    // Pushes `count` proposals for `group`, and returns how many the inbox accepted.
     let taken = |group, count: u64| {
         let answers = Arc::new(Answers::default());
         sender.push_all((0..count).map(|_| Event::Propose {

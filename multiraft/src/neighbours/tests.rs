@@ -1,15 +1,15 @@
-//! Two nodes and the beats between them: who is there, and who was lost.
+//! Tests the failure detector with two nodes that exchange beats.
 
 use super::*;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
-/// Two nodes, and what is lost between them.
+/// The failure detectors of two nodes, and the state of the link between them.
 struct Pair {
     a: Liveness,
     b: Liveness,
-    /// From a to b, from b to a.
+    /// Whether beats are dropped from `a` to `b`, and from `b` to `a`.
     is_cut: [bool; 2],
 }
 
@@ -26,7 +26,7 @@ impl Pair {
         pair
     }
 
-    /// So many intervals pass on both.
+    /// Advances both nodes by `intervals` intervals, and delivers their beats.
     fn go_on(&mut self, intervals: u64) {
         for _ in 0..intervals {
             let (from_a, from_b) = (self.a.beat(), self.b.beat());
@@ -81,7 +81,7 @@ fn a_link_that_works_one_way_is_none_for_either_side() {
 fn whoever_stood_still_blames_nobody() {
     let mut pair = Pair::met();
     for _ in 0..100 {
-        pair.b.beat(); // a does nothing, and hears nothing of it
+        pair.b.beat(); // Node `a` is paused, so it neither sends nor receives beats.
     }
     assert_eq!(pair.seen_by_b(), (false, 1), "it was silent");
     assert_eq!(pair.seen_by_a(), (true, 0));

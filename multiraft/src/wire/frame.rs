@@ -3,21 +3,24 @@
 use super::Contents;
 use bytes::Bytes;
 
-/// Which stream of a link a frame travels on. FIFO within a lane while the link lives; no order across lanes.
+/// The stream of a link on which a frame travels. Frames on one lane arrive in order while the link stays up.
+/// There is no order across lanes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Votes, heartbeats, every reply: small, ahead of entries.
+    /// The lane for votes, heartbeats and all replies, which are small and take priority over entries.
     Control,
-    /// Appends, the empty ones too: they must not overtake each other.
+    /// The lane for all appends. Empty appends use it too, because appends must not overtake each other.
     Entries,
 }
 
-/// A frame: the concatenation of these chunks (large payloads stay their own chunk, uncopied).
+/// A batch of messages for one node. Its bytes are the concatenation of its chunks, which lets large payloads
+/// be sent without being copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frame {
-    /// In order.
+    /// The encoded bytes of the frame, in order.
     pub chunks: Vec<Bytes>,
-    /// What it says, instead of bytes, if the network asked for that: see [`RaftNetwork::is_in_process`].
+    /// The unencoded messages, which replace `chunks` on an in-process network. See
+    /// [`RaftNetwork::is_in_process`](crate::RaftNetwork::is_in_process).
     pub contents: Contents,
 }
 
@@ -31,12 +34,12 @@ impl From<Vec<Bytes>> for Frame {
 }
 
 impl Frame {
-    /// Total bytes.
+    /// Returns the total size of the chunks in bytes.
     pub fn len(&self) -> usize {
         self.chunks.iter().map(Bytes::len).sum()
     }
 
-    /// The frame as one run of bytes: copied, unless it is a single chunk.
+    /// Returns the frame as one contiguous buffer. This copies the bytes unless there is only one chunk.
     pub fn to_bytes(&self) -> Bytes {
         match self.chunks.as_slice() {
             [only] => only.clone(),
@@ -44,7 +47,7 @@ impl Frame {
         }
     }
 
-    /// True for a frame without bytes.
+    /// Returns `true` if the frame has no encoded bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

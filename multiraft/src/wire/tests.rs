@@ -1,10 +1,11 @@
-//! Properties of the codec: what goes in comes out, and no bytes whatever make it panic or reserve much.
+//! Property tests of the codec. Encoded frames must decode to the same contents, and no input may cause a
+//! panic or a large allocation.
 
 use super::*;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
-/// Mostly small, sometimes any number.
+/// Generates numbers that are mostly small, and sometimes as large as the format allows.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![4 => 0..300u64, 2 => 1_700_000_000_000..1_900_000_000_000u64, 1 => 0..=ORDINAL_MAX]
 }
@@ -325,7 +326,7 @@ fn refusals_name_their_reason() {
         ])),
         Err(DecodeError::Range("index"))
     );
-    // One entry whose term lies before term 0.
+    // This append has one entry whose term would be negative.
     let append = [VERSION, 1, 0, 0, 0, 1, 1, 2, 5, 3, 0, 0, 0, 0, 1, 0, 4, 0];
     assert_eq!(decode(&bytes(&append)), Err(DecodeError::Range("term")));
 }

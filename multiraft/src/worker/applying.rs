@@ -1,21 +1,26 @@
 //! Applies committed entries without waiting for the disk, and within a time limit for each turn.
 //!
-//! * **Batches.** A group's entries are prepared and applied in batches of at most [`BATCH_ENTRIES_MAX`], so that the rows
-//!   of a batch fit into the state machine's cache together.
-//! * **Loads.** [`StateMachine::prepare`] starts the reads that a batch of entries needs. If it reports a load, the batch goes
-//!   back to its replica until the load has ended, and other groups continue. The next round covers only that same batch, so
-//!   newer entries cannot starve it. A read that needs a load waits in its group's `Waiters` in the same way.
-//! * **A cache that is too small.** After [`LOAD_ROUNDS_MAX`] rounds, the batch is applied without further loads, one entry at a
-//!   time and within the time limit of each turn. A batch that needed many rounds also makes the group's next batches smaller.
-//! * **Overtaking.** While a group's entries wait for a load, its reads do not wait for those that cannot change their
-//!   answers ([`StateMachine::try_query_ahead`]).
-//! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so that the loads
-//!   overlap with replication. A group whose rows are all in memory does not pay for that. Entries more than one
-//!   batch beyond the applied state are not prefetched, because their rows could be evicted before they are used.
-//! * **Backlog.** A leader's unapplied entries are bounded by the proposals that may wait. A follower with a slow disk
-//!   stops taking appends at [`UNAPPLIED_BYTES_MAX`].
-//! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the groups that
-//!   were not served.
+//! A *load* is a read from the disk that the state machine runs in the background to fill its cache.
+//!
+//! * **Batches.** A group's entries are prepared and applied in batches of at most [`BATCH_ENTRIES_MAX`], so
+//!   that the rows of a batch fit into the state machine's cache together.
+//! * **Loads.** [`StateMachine::prepare`] starts the reads that a batch of entries needs. If it reports a
+//!   load, the batch goes back to its replica until the load has completed, and other groups continue. The
+//!   next round covers only that same batch, so newer entries cannot starve it. A read that needs a load
+//!   waits in its group's `Waiters` in the same way.
+//! * **A cache that is too small.** After [`LOAD_ROUNDS_MAX`] rounds, the batch is applied without further
+//!   loads, one entry at a time and within the time limit of each turn. A batch that needed many rounds also
+//!   makes the group's next batches smaller.
+//! * **Overtaking.** While a group's entries wait for a load, its reads do not wait for those that cannot
+//!   change their answers ([`StateMachine::try_query_ahead`]).
+//! * **Prefetching.** A group that needed a load recently also prepares its entries when it appends them, so
+//!   that the loads overlap with replication. A group whose rows are all in memory does not pay for that.
+//!   Entries more than one batch beyond the applied state are not prefetched, because their rows could be
+//!   evicted before they are used.
+//! * **Backlog.** A leader's unapplied entries are bounded by the limit on pending proposals. A follower with
+//!   a slow disk stops accepting appends at `UNAPPLIED_BYTES_MAX`.
+//! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the
+//!   groups that were not served.
 
 use super::clock::Clock;
 use super::{Worker, touch};
@@ -32,28 +37,29 @@ use raft_core::Replica;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
-/// The number of entries that a replica hands out first after it took some back. They are the batch that waited, and the
-/// next one, whose loads then start in the same turn. The rest of a backlog is therefore not copied in every round.
+/// The most committed entries that a replica hands out at once after the worker has returned unapplied
+/// entries to it. This covers the batch that waited and the next one, whose loads then start in the same
+/// turn. The rest of a backlog is therefore not copied in every round.
 const RESUMED_ENTRIES_MAX: NonZeroU32 =
     NonZeroU32::new(2 * BATCH_ENTRIES_MAX).expect("batches are not empty");
 
-/// The groups of a worker that wait for loads or for time to apply.
+/// The entries to apply in this turn, and the groups that wait for disk loads or for time to apply.
 #[derive(Debug, Default)]
 pub(super) struct Applying {
     /// The committed entries that replicas handed out in this turn, in the order of their groups.
     pub(super) committed: Vec<(GroupId, Entries)>,
     /// A reusable buffer for the state machine's answers to one batch.
     results: Vec<Bytes>,
-    /// The groups to visit when a load has ended. A group may have been removed since.
+    /// The groups to visit when a disk load completes. A listed group may have been removed in the meantime.
     waiting: BTreeSet<(LoadId, GroupId)>,
     /// The entries that were appended in this turn and are to be prefetched.
     appended: Vec<(GroupId, Entries)>,
-    /// The first group that the last turn had no time for.
+    /// The first group whose entries the last turn had no time to apply.
     postponed: Option<GroupId>,
 }
 
 impl Applying {
-    /// Has the worker visit `group` when `load`, if any, has ended.
+    /// Schedules a visit to `group` for when `load` completes. Does nothing if `load` is `None`.
     pub(super) fn wait(&mut self, group: GroupId, load: Option<LoadId>) {
         if let Some(load) = load {
             self.waiting.insert((load, group));
@@ -69,13 +75,14 @@ impl Applying {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// Applies the entries that were handed out in this turn, or gives them back to their replicas.
+    /// Applies the committed entries that replicas handed out in this turn. Entries that cannot be applied
+    /// yet are returned to their replicas.
     pub(super) fn apply(&mut self, clock: &impl Clock) {
         let postponed = self.applying.postponed.take();
         if !self.applying.committed.is_empty() {
             self.apply_from(postponed, clock);
         }
-        self.prefetch(); // last, because loads run in order and these are the least urgent
+        self.prefetch(); // Prefetching comes last, because loads run in order and these are the least urgent.
     }
 
     fn apply_from(&mut self, first: Option<GroupId>, clock: &impl Clock) {
@@ -95,7 +102,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.apply_group(id, &entries, &is_late, &mut born);
             }
         }
-        self.applying.committed = committed; // keeps its room
+        self.applying.committed = committed; // Reuses the allocation.
         self.start_children(born);
     }
 
@@ -169,7 +176,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Gives work to the groups whose loads have ended.
+    /// Marks the groups whose disk loads have completed as having work.
     pub(super) fn resume_loaded(&mut self) {
         let waiting = &mut self.applying.waiting;
         if waiting.is_empty() {
@@ -191,7 +198,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 }
 
-/// Has a replica take back the entries that it handed out and that are not applied.
+/// Returns to `replica` the committed entries that it handed out and that were not applied.
 fn take_back(replica: &mut Replica) {
     replica.defer_committed();
     replica.limit_committed(RESUMED_ENTRIES_MAX);

@@ -15,14 +15,14 @@ use crate::types::{Entry, GroupId, Instant, NodeId, ReplicaId};
 use raft_core::{Envelope, Message};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The room on each link, and the groups that wait for it.
+/// The remaining capacity of the link to each node, and the groups that wait for capacity.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
     /// The bytes that this turn may still send to each node that it has sent entries to. `None` means no limit.
     room: Vec<(NodeId, Option<usize>)>,
-    /// The groups that wait, by node. No line is empty.
+    /// The queue of deferred appends for each node. Empty queues are removed.
     lines: BTreeMap<NodeId, Line>,
-    /// When to ask the network for room again.
+    /// The time at which the worker next asks the network for its free capacity.
     poll_at: Instant,
 }
 
@@ -46,7 +46,8 @@ impl Backpressure {
         (!self.lines.is_empty()).then_some(self.poll_at)
     }
 
-    /// Takes `bytes` from this turn's room on the link to `node`. Returns `false` if none was left.
+    /// Deducts `bytes` from this turn's budget for the link to `node`. Returns `false` if the budget was
+    /// already used up.
     fn take_room(&mut self, network: &impl RaftNetwork, node: NodeId, bytes: usize) -> bool {
         let known = self.room.iter().position(|(known, _)| *known == node);
         let at = known.unwrap_or_else(|| {
@@ -69,7 +70,8 @@ impl Backpressure {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// Begins a turn: resumes as many waiting groups as the links have room for.
+    /// Resumes as many groups with deferred appends as the links have capacity for. Called once at the start
+    /// of each turn.
     pub(super) fn resume_deferred(&mut self) {
         let flow = &mut self.backpressure;
         flow.room.clear();

@@ -1,14 +1,18 @@
-//! Replicas that are barred: the host found that their state is not that of the others. Which one is wrong, and how that
-//! shows, is the state machine's and the host's business.
+//! Quarantines ("bars") replicas whose state the host has found to differ from that of the other replicas.
 //!
-//! * **X1, silence.** To the others a barred replica is like one whose node is down: it answers nothing, so it neither votes nor
-//!   acknowledges, and nobody reads from it. Whoever waited for it is answered at once.
-//! * **X2, for good.** The state itself says that it is barred ([`StateMachine::bar`]), and the next checkpoint, which is wanted at
-//!   once, makes that durable together with the position it belongs to. Before that a crash forgets it, and the next
-//!   comparison finds the same again.
-//! * **X3, the way out** is the end of every replica: when it is removed from its group, whoever applied that tells it so, and
-//!   another one with a higher id may take its place (`worker::lifecycle`, R1 and R5). In case that message is lost, it asks
-//!   now and then whether it was removed (R9).
+//! The state machine and the host detect the difference and decide which replica is wrong. The worker
+//! enforces these rules:
+//!
+//! * **X1, silence.** To its peers, a quarantined replica looks as if its node were down. It responds to
+//!   nothing, so it does not vote, acknowledge entries or serve reads. Its pending requests are answered at
+//!   once.
+//! * **X2, persistence.** The quarantine is recorded in the state itself ([`StateMachine::bar`]). The worker
+//!   requests a checkpoint at once, which makes that record durable together with the applied index. A crash
+//!   before the checkpoint loses the record, and the next comparison finds the same difference again.
+//! * **X3, removal.** The quarantine lasts until the replica is removed from its group. A member that has
+//!   applied the removal notifies the replica, and a replica with a higher ID may then take its place
+//!   (`worker::lifecycle`, R1 and R5). In case that notice is lost, the replica periodically asks whether it
+//!   was removed (R9).
 
 use super::Worker;
 use super::lifecycle::{Barred, removal_check};
@@ -22,13 +26,15 @@ use crate::wire::ORDINAL_MAX;
 use raft_core::Restored;
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// By order of the host.
+    /// Quarantines the local replica of group `id`, as the host requested with `Control::Bar`.
     pub(super) fn bar(&mut self, id: GroupId) {
         let found = self.groups.get(&id);
         if found.is_none_or(|found| found.uninitialized.is_some() || found.installing.is_some()) {
-            return; // it ended meanwhile, or has no state, or gets another one
+            // The replica was destroyed in the meantime, is uninitialized, or is about to have its state
+            // replaced by a snapshot.
+            return;
         }
-        let barred = self.drop_group(id).expect("just seen");
+        let barred = self.drop_group(id).expect("the group was just looked up");
         self.wake_followers(barred.replica());
         self.machine.bar(id, barred.applied);
         let row = Some(barred.row(id, self.machine.descriptor(id)));
@@ -45,7 +51,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.storage.want_checkpoint();
     }
 
-    /// A restart found it so.
+    /// Registers a restored replica whose state records that it is quarantined, without starting it.
     pub(super) fn keep_barred(&mut self, id: GroupId, replica: ReplicaId, restored: &Restored) {
         let horizon = match was_member(restored, replica) {
             true => entry_id_at(restored, restored.applied),
@@ -65,12 +71,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         );
     }
 
-    /// Returns when the barred replicas next ask whether they were removed, or `None` if there are none.
+    /// Returns when the quarantined replicas next ask whether they were removed, or `None` if there are none.
     pub(super) fn barred_check_at(&self) -> Option<Instant> {
         (!self.lifecycle.barred.is_empty()).then_some(self.lifecycle.barred_check_at)
     }
 
-    /// Asks other nodes whether the barred replicas were removed, if that is due.
+    /// Asks other nodes whether the quarantined replicas were removed, if that check is due.
     pub(super) fn check_barred(&mut self) {
         let now = self.moment.now;
         if self.barred_check_at().is_none_or(|at| now < at) {
@@ -85,7 +91,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// This replica is here, and barred.
+    /// Returns `true` if `replica` is on this worker and is quarantined.
     pub(super) fn is_barred(&self, group: GroupId, replica: ReplicaId) -> bool {
         let barred = self.lifecycle.barred.get(&group);
         barred.is_some_and(|barred| barred.replica == replica)

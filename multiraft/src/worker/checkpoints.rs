@@ -1,4 +1,4 @@
-//! Checkpoints that somebody asked for by hand. What the worker does for every checkpoint is in `worker`.
+//! Contributes the worker's groups to each checkpoint, and answers explicit requests for a checkpoint.
 
 use super::Worker;
 use crate::group::Group;
@@ -9,7 +9,7 @@ use crate::types::{GroupId, Index, Life, Outcome, Refusal, Ticket};
 use crate::wire::encode_position;
 use bytes::Bytes;
 
-/// Somebody waits until a checkpoint holds what a group had applied.
+/// A request that is answered when a checkpoint contains the group's state up to `applied`.
 #[derive(Debug)]
 struct CheckpointRequest {
     group: GroupId,
@@ -37,7 +37,8 @@ impl Checkpoints {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// This worker's part of a checkpoint: the turn is over, so what the machine froze is what the rows say.
+    /// Freezes this worker's part of a checkpoint, if the store wants one. Called at the end of a turn, so
+    /// that the state machine's frozen state matches the applied index in each group's row.
     pub(super) fn checkpoint(&mut self) {
         let Some(cut) = self.storage.cut_wanted() else {
             return;
@@ -72,8 +73,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.answer_checkpoint_requests();
     }
 
-    /// Answers whose wish has come true, or never will. The checkpoint that was just written may have frozen a group
-    /// before it was wished for: then another one is due.
+    /// Answers the checkpoint requests that are fulfilled or can never be fulfilled. If any remain, asks the
+    /// store for another checkpoint, because the last one may have frozen their group before they arrived.
     pub(super) fn answer_checkpoint_requests(&mut self) {
         for request in std::mem::take(&mut self.checkpoints.requests) {
             match self.outcome_of(&request) {

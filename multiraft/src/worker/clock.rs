@@ -2,25 +2,26 @@
 
 use crate::types::{Instant, Stamp};
 
-/// The host's clocks. Read after the inbox is drained.
+/// The host's monotonic clock and wall clock. A turn reads them after it has drained the inbox.
 pub trait Clock {
-    /// Monotonic. If it goes back all the same, time stands still for the worker until it is where it was.
+    /// Returns the monotonic time. If it goes backwards anyway, the worker's time stands still until the
+    /// clock has caught up.
     fn now(&self) -> Instant;
-    /// The wall clock, in milliseconds.
+    /// Returns the wall-clock time in milliseconds.
     fn stamp(&self) -> Stamp;
 }
 
-/// What a turn is taken with.
+/// The clock readings of one turn.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
-    /// The host's clock, fixed for the turn.
+    /// The monotonic time, which is read once at the start of the turn.
     pub(super) now: Instant,
-    /// The wall clock, if somebody needed it.
+    /// The wall-clock time, or `None` if the turn has not needed it yet.
     pub(super) wall: Option<Stamp>,
 }
 
 impl Moment {
-    /// The wall clock, read once.
+    /// Returns the turn's wall-clock time, and reads it from `clock` on first use.
     pub(super) fn wall(&mut self, clock: &impl Clock) -> Stamp {
         *self.wall.get_or_insert_with(|| clock.stamp())
     }

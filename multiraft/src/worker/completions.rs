@@ -16,7 +16,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 writes,
                 then_send,
             } => {
-                // Empty on a host, whose sink has sent them.
+                // The list is empty when a `Host` runs the worker, because its completion sink has already
+                // sent these frames.
                 then_send
                     .into_iter()
                     .for_each(|outgoing| self.network.send(outgoing));
@@ -67,7 +68,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// The group a completion is for: not there, or another life, means that the replica is gone.
+    /// Returns the replica that a completion is addressed to, and marks its group as having work. Returns
+    /// `None` and counts a stale completion if that instance (`life`) of the replica has been destroyed.
     pub(super) fn live(&mut self, group: GroupId, life: Life) -> Option<&mut Replica> {
         match self.groups.get_mut(&group) {
             Some(found) if found.life == life => Some(touch(&mut self.busy, group, found)),

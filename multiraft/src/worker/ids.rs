@@ -3,7 +3,7 @@
 use crate::types::{GroupId, ReplicaId};
 use std::hash::Hasher;
 
-/// Numbers this worker gives out.
+/// The last batch ID, read ID and replica instance number that this worker allocated.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
     pub(super) batch: u64,
@@ -11,7 +11,8 @@ pub(super) struct Ids {
     pub(super) life: u64,
 }
 
-/// Spreads ids, which this node's own and its peers' operators give out: nobody gains by making them collide.
+/// A fast hasher for group IDs. It need not resist deliberate collisions, because the IDs are assigned within
+/// the cluster and not by its clients.
 #[derive(Debug, Default)]
 pub(super) struct IdHasher(u64);
 
@@ -32,7 +33,8 @@ impl Hasher for IdHasher {
 
 const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Replicas of one group must not draw the same timeouts, nor the groups of one node.
+/// Derives a replica's random seed, so that neither the replicas of one group nor the groups of one node draw
+/// the same election timeouts.
 pub(super) fn seed_of(seed: u64, group: GroupId, replica: ReplicaId) -> u64 {
     let mixed = [group.0, replica.0].iter().fold(seed, |sum, id| {
         let sum = (sum ^ id).wrapping_mul(ODD);

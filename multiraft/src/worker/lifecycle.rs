@@ -1,48 +1,61 @@
-//! How replicas come to exist on this node because members on other nodes name them, and how they end. What the store makes of it
-//! is its own business.
+//! Creates and destroys this node's replicas in response to membership changes and to notices from other
+//! nodes.
+//!
+//! An *uninitialized* replica has no state yet and waits for its first snapshot. How the store represents
+//! each stage is up to the store.
 //!
 //! ```text
-//!            Contact                    snapshot installed               removal applied, or Gone
-//!   absent ----------> without state ------------------------> member ------------------------------> buried
-//!     ^                   |     ^                                                                       |
-//!     |      nothing heard|     | heard again                            a higher id, once the tombstone
-//!     |                   v     |                                        is durable: absent again       |
-//!     |                  dormant                                                                        |
-//!     +-------------------------------------------------------------------------------------------------+
+//!            Contact                  snapshot installed           removal applied, or Gone
+//!   absent ----------> uninitialized --------------------> member --------------------------> destroyed
+//!     ^                   |     ^                                                                 |
+//!     |       no messages |     | a message                  a higher ID, once the tombstone      |
+//!     |                   v     |                            is durable: absent again             |
+//!     |                  dormant                                                                  |
+//!     +-------------------------------------------------------------------------------------------+
 //! ```
 //!
-//! * **R1, ids go forward.** An id is never used twice, and a replica that is added to a group gets an id above all that the
-//!   group ever had on that node. So of two replicas of a group on one node, the higher is the later one. A message to a lower
-//!   one is of the past, however late it comes: it makes no replica, and its sender hears `Absent`.
-//! * **R2, who may be made.** A `Contact` says that its sender *applied* a membership that has the replica, and no other one on
-//!   its node. Only that makes a replica, and only where nothing speaks against it: no tombstone, no higher id, and no other
-//!   group that holds what the descriptor claims ([`StateMachine::may_create`]).
-//! * **R3, without state.** A replica that was made so votes, once its hard state is durable, and takes a snapshot. It has no
-//!   log, takes no requests and holds no range. A birth by a split takes its place and keeps its term and vote.
-//! * **R4, one vote.** A replica without state that hears nothing for a while is no longer kept awake. The store keeps its term
-//!   and vote, and so does `dormant`: when it is spoken to again, it goes on from there. A tombstone in its place would be as
-//!   safe, but would also forbid the replica that a split is to make here, if this node is slow to apply that split.
-//! * **R5, the end.** A replica ends when its removal is *applied* here (not when it is only appended: it may be the one that
-//!   must commit it); when somebody who applied it says `Gone`; when a `Contact` shows that a later one has taken its place; by
-//!   order of the host. Never while the child of a split needs its replay ([`RaftStorage::is_settled`]).
-//! * **R6, gone or not yet?** A membership without a replica may be older than the replica. So a member says `Gone` of replicas
-//!   that it saw leaving, and otherwise only to a replica that asks for votes with a log that ends at or before what the member
-//!   applied. That log made the asker a voter, after a committed entry of it had added it; so a state that holds all of it, and
-//!   lacks the asker, is from after its removal. A snapshot may be from before its receiver was added, by an entry of the term in
-//!   which it was sent at the latest. Until that entry arrives, the receiver is gone only to a sender whose state is of a later
-//!   term.
-//! * **R7, tombstones.** The tombstone is durable before anybody hears `Absent`, before the state machine forgets, and before a
-//!   later replica is made: no two of a group are on one node's disk at a time. Only the worker on which a replica lives buries
-//!   it. One that never came is buried by a worker that has leave to ([`StateMachine::may_bury`]), for a split may be making it
-//!   on another worker.
-//! * **R8, leaders ask.** A replica that left the group, and was not heard to be absent, is told `Gone` by the leader, again and
-//!   again, ever more rarely, [`GONE_ASKS_MAX`] times. The list of them is in the memory of every replica that applied the
-//!   removal, so a new leader goes on with it. If all of these restart meanwhile, it is lost. Then a
-//!   voter that comes back asks for votes and hears `Gone` by R6, and a learner that hears nobody says `Ask`, as does a replica
-//!   that does not know yet that it is a learner.
-//! * **R9, other nodes are asked, too.** All the members that a removed replica knew may have left since. Their tombstones say
-//!   nothing about the replica, so a replica without a leader also sends `Ask` to the nodes that [`StateMachine::possible_hosts`]
-//!   returns. They answer by R6. A barred replica does the same.
+//! * **R1, IDs only increase.** A replica ID is never reused, and a replica that is added to a group gets a
+//!   higher ID than any that the group ever had on that node. So of two replicas of a group on one node, the
+//!   one with the higher ID is newer. A message to the lower ID is stale, however late it arrives. It creates
+//!   no replica, and its sender receives `Absent`.
+//! * **R2, creation.** A `Contact` notice states that its sender has *applied* a membership that contains the
+//!   replica, and no other replica on the same node. Only this notice creates a replica. It does so only if
+//!   there is no tombstone, no replica with a higher ID, and no other group that owns the keys in the
+//!   descriptor ([`StateMachine::may_create`]).
+//! * **R3, uninitialized replicas.** A replica that was created by `Contact` votes once its hard state is
+//!   durable, and accepts a snapshot. It has no log, accepts no requests and owns no range. If a split
+//!   creates the same replica, that one replaces it and keeps its term and vote.
+//! * **R4, one vote per term.** An uninitialized replica that receives no messages for a while becomes
+//!   dormant. The store and `dormant` keep its term and vote, and it resumes with them when the next message
+//!   arrives. A tombstone would be just as safe, but it would also block the replica that a split is going to
+//!   create here, if this node is slow to apply that split.
+//! * **R5, destruction.** A replica is destroyed when its removal is *applied* here. Appending the removal is
+//!   not enough, because the replica may be needed to commit it. A replica is also destroyed when a member
+//!   that has applied the removal sends `Gone`, when a `Contact` shows that a newer replica has replaced it,
+//!   or when the host requests it. It is never destroyed while the child of a split needs its log to be
+//!   replayed ([`RaftStorage::is_settled`]).
+//! * **R6, removed or not yet added.** A membership that lacks a replica may be older than that replica. So a
+//!   member sends `Gone` only to replicas whose removal it observed, and to a replica that requests votes
+//!   with a log that ends at or before the member's applied index. That log made the requester a voter, after
+//!   one of its committed entries had added it. So a state that reflects the whole log and lacks the
+//!   requester must be from after its removal. A snapshot may predate the entry that added its receiver, and
+//!   that entry's term is at most the term in which the snapshot was sent. Until the entry arrives, only a
+//!   member whose state is from a later term treats the receiver as removed.
+//! * **R7, tombstones.** A tombstone is durable before `Absent` is sent, before the state machine deletes the
+//!   state, and before a newer replica is created. A node's disk therefore never holds two replicas of one
+//!   group. Only the worker that hosts a replica writes its tombstone. For a replica that was never created,
+//!   a worker needs permission ([`StateMachine::may_bury`]), because a split may be creating it on another
+//!   worker.
+//! * **R8, leaders notify removed replicas.** The leader sends `Gone` to a removed replica at growing
+//!   intervals, until its node responds with `Absent` or [`GONE_ASKS_MAX`] notices have been sent. Every
+//!   replica that applied the removal keeps this list in memory, so a new leader continues it. The list is
+//!   lost if all of them restart in the meantime. A removed voter that returns then requests votes and
+//!   receives `Gone` by R6. A learner that receives no messages sends `Ask`, and so does a replica that does
+//!   not know yet that it is a learner.
+//! * **R9, other nodes are asked, too.** All the members that a removed replica knew may have left since.
+//!   Their tombstones say nothing about the replica, so a replica without a leader also sends `Ask` to the
+//!   nodes that [`StateMachine::possible_hosts`] returns. They respond according to R6. A quarantined replica
+//!   does the same.
 //!
 //! [`GONE_ASKS_MAX`]: crate::limits::GONE_ASKS_MAX
 
@@ -60,45 +73,50 @@ use bytes::Bytes;
 use raft_core::{Envelope, Message, ReadId, ReadPolicy, Ready, Restored};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Replicas at the edges of their lives.
+/// The replicas of a worker that are not ordinary running members, because they are being created, being
+/// destroyed or quarantined.
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
-    /// Alive, and without state.
+    /// The groups whose replica is running and waits for its first snapshot.
     uninitialized: BTreeSet<GroupId>,
-    /// Without state, and let go of: their terms and votes, durable in the store.
+    /// The uninitialized replicas that were stopped for lack of messages, with their term and vote, which are
+    /// also durable in the store.
     dormant: BTreeMap<GroupId, (ReplicaId, HardState)>,
     /// The replicas whose removal is applied and that have not been destroyed yet.
     pub(super) removed: Vec<GroupId>,
-    /// Ended; their tombstones are not durable yet.
+    /// The destroyed replicas whose tombstones are not durable yet.
     leaving: BTreeMap<GroupId, Leaving>,
-    /// They are members and do nothing: see `worker::bars`.
+    /// The quarantined replicas, which remain members but do nothing. See `worker::bars`.
     pub(super) barred: BTreeMap<GroupId, Barred>,
-    /// When the barred replicas next ask whether they were removed.
+    /// The time at which the quarantined replicas next ask whether they were removed.
     pub(super) barred_check_at: Instant,
-    /// Found by a restart, and kept back until their parents' replays make their states.
+    /// The restored children of splits that cannot start until the replay of their parent's log has recreated
+    /// their state.
     pub(super) held_back: BTreeMap<GroupId, HeldBack>,
 }
 
-/// A member that does nothing.
+/// A quarantined replica, which remains a member of its group but does nothing.
 #[derive(Debug)]
 pub(super) struct Barred {
     pub(super) replica: ReplicaId,
-    /// An entry that is not before the one that added the replica. See `Group::horizon`.
+    /// A log position at or after the entry that added the replica. See `Group::horizon`.
     pub(super) horizon: EntryId,
-    /// What the next checkpoint must say about it.
+    /// The replica's last checkpoint row, until a checkpoint takes it.
     pub(super) row: Option<GroupRow>,
 }
 
-/// A replica whose tombstone is on its way.
+/// A destroyed replica whose tombstone is not durable yet.
 #[derive(Debug)]
 struct Leaving {
-    /// What the tombstone is in.
+    /// The batch that contains the tombstone.
     batch: BatchId,
-    /// The state machine still holds what it applied: a checkpoint before needs this.
+    /// The replica's last checkpoint row. A checkpoint that is taken before the tombstone is durable needs
+    /// it, because the state machine still holds the applied state.
     row: Option<GroupRow>,
 }
 
-/// A replica that ends: who it is about, and who waits to hear that it is absent.
+/// A request to destroy the replicas of `group` with an ID below `lowest`. `asker` is the node, if any, that
+/// waits for an `Absent` notice.
 struct Removal {
     group: GroupId,
     lowest: ReplicaId,
@@ -111,8 +129,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for notice in notices {
             match &notice.saying {
                 _ if self.stopped => {}
-                _ if self.lifecycle.held_back.contains_key(&notice.group) => {} // whoever says it will say it again
-                // Both can end the replica, which must apply its split first (B5). The sender repeats them.
+                // The sender will repeat the notice.
+                _ if self.lifecycle.held_back.contains_key(&notice.group) => {}
+                // Both notices can destroy the replica, which must apply its split first (B5). The sender
+                // repeats them.
                 Saying::Contact { .. } | Saying::Gone if self.has_committed_split(notice.group) => {}
                 Saying::Contact { descriptor } => self.on_contact(from, &notice, descriptor),
                 Saying::Gone => self.on_gone(from, &notice),
@@ -122,7 +142,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// A member says that a replica of its group is to live here.
+    /// Handles a `Contact` notice, with which a member announces that this node should host a replica of its
+    /// group.
     fn on_contact(&mut self, from: NodeId, notice: &Notice, descriptor: &Bytes) {
         let Notice { group, to, .. } = *notice;
         let here = self.resident(group);
@@ -135,7 +156,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let has_state = self.groups.contains_key(&group) || self.lifecycle.barred.contains_key(&group);
         if here.is_some_and(|here| here < to) && has_state {
-            // The applied membership that names `to` has no other on this node (R1, R2).
+            // The sender's applied membership has no replica on this node other than `to`, so the older one
+            // was removed (R1, R2).
             let lowest = to;
             return self.destroy(Removal {
                 group,
@@ -149,7 +171,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.create_uninitialized(group, to, descriptor);
     }
 
-    /// A replica without state begins to exist.
+    /// Creates an uninitialized replica, unless the node lacks capacity or the state machine forbids it.
     fn create_uninitialized(&mut self, group: GroupId, replica: ReplicaId, descriptor: &Bytes) {
         let is_full = self.allowance.is_short() || self.lifecycle.uninitialized.len() >= STATELESS_MAX;
         if is_full || !self.machine.may_create(group, descriptor) {
@@ -171,7 +193,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         touch(&mut self.busy, group, made).never_ran();
     }
 
-    /// A replica that was let go of is spoken to again. It may have pledged itself before: it keeps silent as after a restart.
+    /// Restarts the dormant replica of `group`, if there is one. The replica may have made a lease promise
+    /// earlier, so it first stays silent, as it does after a restart of the process.
     fn wake(&mut self, group: GroupId) {
         if let Some((replica, hard_state)) = self.lifecycle.dormant.remove(&group) {
             self.open_uninitialized(group, replica, hard_state);
@@ -190,7 +213,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.lifecycle.uninitialized.insert(group);
     }
 
-    /// What a restart found without members has no state: it waits until it is spoken to.
+    /// Registers a restored replica as dormant if it has no log and no members, and returns `true` in that
+    /// case. The replica starts when it receives a message.
     pub(super) fn restore_uninitialized(
         &mut self,
         group: GroupId,
@@ -208,8 +232,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         is_uninitialized
     }
 
-    /// A birth takes the place of a replica without state, if there is one of the same id: what it promised counts.
-    /// The second: whether there was one.
+    /// Drops the group's uninitialized replica, if any, so that `birth` can replace it. If both have the same
+    /// ID, the new replica keeps the term and vote of the old one.
+    ///
+    /// Returns the hard state to start with, and whether there was an uninitialized replica with the same ID.
     pub(super) fn replace_uninitialized(&mut self, birth: &mut Birth) -> (HardState, bool) {
         let fresh = HardState {
             term: birth.base.term,
@@ -228,7 +254,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         (hard_state, promised.is_some())
     }
 
-    /// The replica without state of this group is no more: a birth takes its place.
+    /// Drops the uninitialized or dormant replica of `group`, if there is one, and returns its term and vote.
     fn take_uninitialized(&mut self, group: GroupId) -> Option<HardState> {
         if let Some((_, hard_state)) = self.lifecycle.dormant.remove(&group) {
             return Some(hard_state);
@@ -236,25 +262,28 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if !self.lifecycle.uninitialized.remove(&group) {
             return None;
         }
-        let dropped = self.drop_group(group).expect("those without state live here");
+        let dropped = self
+            .drop_group(group)
+            .expect("uninitialized replicas are in the table of groups");
         Some(dropped.replica().status().hard_state)
     }
 
-    /// Its first snapshot is installed.
+    /// Records that the replica of `group` has installed its first snapshot.
     pub(super) fn on_initialized(&mut self, group: GroupId) {
         self.lifecycle.uninitialized.remove(&group);
     }
 
-    /// Somebody who applied it says that the replica is no member any more.
+    /// Handles a `Gone` notice, with which a member reports that it has applied the removal of a replica on
+    /// this node.
     fn on_gone(&mut self, from: NodeId, notice: &Notice) {
         let Notice { group, to, .. } = *notice;
         if self.lifecycle.leaving.contains_key(&group) {
-            return; // whoever asks will ask again
+            return; // The tombstone is not durable yet. The sender will repeat the notice.
         }
         if self.lowest(group, to) > to {
             return self.send_absent(from, notice);
         }
-        // A lower one is told itself.
+        // If a replica with a lower ID runs here, it gets a `Gone` notice of its own.
         let is_other = self.groups.get(&group).is_some_and(|found| found.id != to);
         if !is_other {
             self.destroy(Removal {
@@ -263,42 +292,49 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 asker: Some((from, notice.clone())),
             });
         }
-        // Not settled: it ends after the next checkpoint. Nobody need say it again, and a learner would ask late.
+        // If the replica still exists, the child of a split needs its log. Mark it for destruction after the
+        // next checkpoint, because the notice might not be repeated, and a learner would take long to ask.
         if let Some(found) = self.groups.get_mut(&group).filter(|found| found.id == to) {
             found.is_removed = true;
             self.lifecycle.removed.push(group);
         }
     }
 
-    /// A replica that has no vote hears nobody.
+    /// Handles an `Ask` notice, with which a replica that receives no messages asks whether it is still a
+    /// member.
     fn on_ask(&mut self, from: NodeId, notice: &Notice, last: EntryId) {
         self.send_gone_if_removed(from, notice.group, notice.from, last);
         let now = self.moment.now;
         let Some(found) = self.groups.get_mut(&notice.group) else {
             return;
         };
-        // Nodes whose groups do not rest send no beats, so nothing else tells a leader at rest that this one is back.
+        // A node without quiescent groups sends no node heartbeats, so only this notice shows a quiescent
+        // leader that the sender is back.
         let replica = touch(&mut self.busy, notice.group, found);
         replica.on_support(now, notice.from, true);
         if replica.is_resting() && !replica.is_leader() {
-            // It may not know who leads now. Nobody waits for this read: it makes the leader call everybody.
+            // The sender may not know the current leader. This read has no waiter, and only makes the leader
+            // contact all members.
             self.ids.read += 1;
             let _ = replica.read_as(now, ReadId(self.ids.read), ReadPolicy::Here);
         }
     }
 
-    /// A replica that this one spoke to, or asked to go, is not there.
+    /// Handles an `Absent` notice, which reports that the addressee of a message or of a `Gone` notice does
+    /// not exist on `node`.
     fn on_absent(&mut self, node: NodeId, notice: &Notice, lowest: ReplicaId) {
         let Notice { group, from, to, .. } = *notice;
         let Some(found) = self.groups.get_mut(&group).filter(|found| found.id == to) else {
             return;
         };
         self.counters.removals_confirmed += u64::from(found.members.on_absent(node, from, lowest > from));
-        // Its node is there, even if it sends no beats: the leader goes on calling until the replica is, too.
+        // The peer's node is up even if it sends no node heartbeats, so the leader keeps sending to it until
+        // the replica exists.
         touch(&mut self.busy, group, found).on_support(self.moment.now, from, true);
     }
 
-    /// A message to a replica that is not here (any more, or yet). True: it is now, and takes it.
+    /// Handles a message for a replica that is not running on this worker. Returns `true` if the replica was
+    /// dormant and has been restarted, so that the message can be delivered.
     pub(super) fn on_stray(&mut self, node: NodeId, group: GroupId, envelope: &Envelope) -> bool {
         let Envelope { from, to, .. } = *envelope;
         let dormant = self.lifecycle.dormant.get(&group);
@@ -307,7 +343,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return true;
         }
         if self.lifecycle.held_back.contains_key(&group) || self.is_barred(group, to) {
-            return false; // it is about to be here, or it has nothing to say
+            return false; // The replica is about to start, or is quarantined and must stay silent.
         }
         match self.groups.contains_key(&group) {
             true => self.counters.misaddressed += 1,
@@ -325,7 +361,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         false
     }
 
-    /// Whoever asks for votes after its removal, as applied here, is told so (R6).
+    /// Sends `Gone` to a replica that requests a vote although its removal has been applied here (R6).
     pub(super) fn reject_removed_candidate(&mut self, node: NodeId, group: GroupId, envelope: &Envelope) {
         if let Message::PreVote { last } | Message::Vote { last, .. } = &envelope.message {
             self.send_gone_if_removed(node, group, envelope.from, *last);
@@ -347,7 +383,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Goes with what a replica says to members it never heard.
+    /// Adds a `Contact` notice to the heartbeats and vote requests in `ready` that go to members from which
+    /// the replica has never received a message.
     pub(super) fn introduce(&mut self, id: GroupId, ready: &Ready) {
         let then_send = ready.write.as_ref().map_or(&[][..], |write| &write.then_send);
         let is_first_contact = |envelope: &Envelope| may_be_first_contact(&envelope.message);
@@ -387,7 +424,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// What is due by the clock: leaders ask those that left, and a replica without state that nobody speaks to rests.
+    /// Runs a group's lifecycle timers. A leader sends `Gone` to removed replicas, an isolated replica asks
+    /// whether it was removed, and an idle uninitialized replica becomes dormant.
     pub(super) fn on_timer(&mut self, id: GroupId) {
         let now = self.moment.now;
         let Some(group) = self.groups.get_mut(&id) else {
@@ -408,7 +446,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if group.is_removal_check_due(now, !members.is_empty()) {
             let mut hosts = self.machine.possible_hosts(id, from);
             let known = &group.members.applied().nodes;
-            hosts.retain(|host| !known.values().any(|node| node == host)); // those are asked anyway
+            // The nodes of known members are asked anyway.
+            hosts.retain(|host| !known.values().any(|node| node == host));
             let notice = removal_check(id, from, group.horizon());
             for host in hosts {
                 self.output.sends.notify(host, &notice);
@@ -430,7 +469,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         if !group.replica().is_durable() {
-            group.uninitialized = Some(now); // what it promised must be kept: later
+            group.uninitialized = Some(now); // The term and vote must be durable first, so try again later.
         } else {
             let hard_state = group.replica().status().hard_state;
             self.lifecycle.dormant.insert(id, (from, hard_state));
@@ -439,7 +478,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Ends those whose removal was applied in this turn, or before while a child needed them.
+    /// Destroys the replicas whose removal was applied in this turn. Also retries those that were kept
+    /// earlier because the child of a split needed their log.
     pub(super) fn destroy_removed(&mut self) {
         let mut removed = std::mem::take(&mut self.lifecycle.removed);
         removed.sort_unstable();
@@ -455,15 +495,20 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 asker: None,
             });
             if self.groups.contains_key(&id) {
-                self.lifecycle.removed.push(id); // not settled: the next checkpoint wakes us
+                // The child of a split still needs the log. The next checkpoint wakes the worker, which then
+                // retries.
+                self.lifecycle.removed.push(id);
             }
         }
         if !self.output.batch.tombstones.is_empty() {
-            self.submit(); // before this turn's part of a checkpoint: no row says what the tombstone takes back
+            // Submit before this turn freezes for a checkpoint, so that no checkpoint row contradicts a
+            // tombstone.
+            self.submit();
         }
     }
 
-    /// By order of the host.
+    /// Destroys the local replica of `group` if its ID is below `lowest`, as the host requested with
+    /// `Control::Remove`.
     pub(super) fn remove(&mut self, group: GroupId, lowest: ReplicaId) {
         let Some(highest) = lowest.0.checked_sub(1).map(ReplicaId) else {
             return;
@@ -480,18 +525,20 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// A replica below `lowest` that lives here ends, now if nobody needs it; none below it comes to live here after.
+    /// Destroys the local replica and writes a tombstone that blocks all IDs below `lowest`. If the child of
+    /// a split still needs the replica's log, only requests a checkpoint.
     fn destroy(&mut self, removal: Removal) {
         let Removal { group, lowest, asker } = removal;
         if !self.storage.is_settled(group) {
             return self.storage.want_checkpoint();
         }
         if self.resident(group).is_none() && !self.machine.may_bury(group) {
-            return; // its worker will be told: whoever asks will ask again
+            return; // Another worker is responsible for the replica. The sender will repeat its notice.
         }
         let mut row = None;
         if let Some(ended) = self.drop_group(group) {
-            // A break disturbs every group that rests with this node, and a group that is over needs no other leader.
+            // Waking followers disturbs every quiescent group that is led on this node. Skip it if the whole
+            // group is deleted, because it needs no new leader.
             if lowest != ReplicaId(u64::MAX) {
                 self.wake_followers(ended.replica());
             }
@@ -519,7 +566,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         is_due.then(|| ended.row(id, self.machine.descriptor(id)))
     }
 
-    /// Takes a group out of this worker: everyone who waits is answered, everything on its way comes back to nobody.
+    /// Removes a group from this worker, answers its pending requests and cancels its snapshots. Completions
+    /// that are still in flight for it will be dropped.
     pub(super) fn drop_group(&mut self, id: GroupId) -> Option<Box<Group>> {
         let mut group = self.groups.swap_remove(&id)?;
         self.resting -= isize::from(group.is_counted_resting());
@@ -534,7 +582,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         Some(group)
     }
 
-    /// This batch is durable, and the tombstones in it.
+    /// Lets the state machine delete the groups whose tombstones were in `batch`, which has become durable.
     pub(super) fn on_tombstones_durable(&mut self, batch: BatchId) {
         let leaving = &mut self.lifecycle.leaving;
         let of_batch = leaving.iter().filter(|(_, leaving)| leaving.batch == batch);
@@ -545,7 +593,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// What a checkpoint must say about those whose tombstones are not durable, and about those that were just barred.
+    /// Takes the last checkpoint rows of the destroyed replicas whose tombstones are not durable, and of the
+    /// newly quarantined replicas.
     pub(super) fn last_rows(&mut self) -> impl Iterator<Item = GroupRow> + '_ {
         let Lifecycle { leaving, barred, .. } = &mut self.lifecycle;
         let leaving = leaving.values_mut().map(|leaving| &mut leaving.row);
@@ -553,10 +602,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         leaving.chain(barred).filter_map(Option::take)
     }
 
-    /// The replica here is, or was, this one with a state of its own, or a later one.
+    /// Returns `true` if `replica` must not be created, because it or a newer replica of `group` has or had a
+    /// state on this node.
     pub(super) fn has_existed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let found = self.groups.get(&group);
-        // The store puts a snapshot that was submitted in its place, so a birth after that would be the second one.
+        // A snapshot that is being installed counts as a state, because the store installs it once it is
+        // submitted. Creating the replica after that would create it twice.
         let is_here = found.is_some_and(|found| found.uninitialized.is_none() || found.installing.is_some());
         is_here
             || self.lifecycle.barred.contains_key(&group)
@@ -564,7 +615,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             || self.lowest(group, replica) > replica
     }
 
-    /// The id of the replica here, alive, dormant or barred.
+    /// Returns the ID of this worker's replica of `group`, whether it is running, dormant or quarantined.
     fn resident(&self, group: GroupId) -> Option<ReplicaId> {
         let alive = self.groups.get(&group).map(|found| found.id);
         let dormant = || self.lifecycle.dormant.get(&group).map(|(replica, _)| *replica);
@@ -572,7 +623,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         alive.or_else(dormant).or_else(barred)
     }
 
-    /// No replica of the group below this will ever live here, as far as that matters to `replica`.
+    /// Returns an ID below which this node will never host a replica of `group`. The result is above
+    /// `replica` if a tombstone or a newer replica blocks `replica`.
     fn lowest(&self, group: GroupId, replica: ReplicaId) -> ReplicaId {
         let here = self.resident(group).unwrap_or(ReplicaId(0));
         match self.storage.may_bear(group, replica) {
@@ -581,7 +633,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Answers what was said to `notice.to`, which does not live here.
+    /// Responds to `node` that the replica `notice.to` does not exist on this node.
     fn send_absent(&mut self, node: NodeId, notice: &Notice) {
         let lowest = self.lowest(notice.group, notice.to);
         self.output.sends.notify(node, &absent(notice, lowest));
@@ -599,7 +651,8 @@ pub(super) fn removal_check(group: GroupId, replica: ReplicaId, last: EntryId) -
     }
 }
 
-/// The answer to whoever spoke to a replica that is not here.
+/// Returns the `Absent` response to a `notice` that was addressed to a replica that does not exist on this
+/// node.
 fn absent(notice: &Notice, lowest: ReplicaId) -> Notice {
     Notice {
         group: notice.group,

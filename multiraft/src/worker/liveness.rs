@@ -1,5 +1,8 @@
-//! What a worker sees of the other nodes, and what that means for its groups: who may rest with whom, and who has to look
-//! again. Without [`Worker::watch`] it sees nobody, and no group rests.
+//! Passes the liveness of other nodes on to a worker's groups.
+//!
+//! A group may quiesce ("rest") only with peers whose nodes are monitored, and it must be notified when such
+//! a node goes down or comes back. Until [`Worker::watch`] is called, the worker monitors no node and no
+//! group quiesces.
 
 use super::{Worker, touch};
 use crate::machine::StateMachine;
@@ -11,11 +14,11 @@ use raft_core::{Message, Replica};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A worker's view of its neighbours, as old as its last look.
+/// A worker's view of which other nodes are up, as of its last check.
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
     detector: Option<Detector>,
-    /// In the order of their ids.
+    /// The monitored nodes, sorted by ID.
     nodes: Vec<(NodeId, Presence)>,
     /// The nodes to which the network reported lost frames in this turn.
     pub(super) unreachable: BTreeSet<NodeId>,
@@ -24,20 +27,20 @@ pub(super) struct PeerLiveness {
 #[derive(Debug)]
 struct Detector {
     neighbours: Arc<Neighbours>,
-    /// The number of the worker.
+    /// The index of this worker among those that share `neighbours`.
     worker: usize,
-    /// When to look again.
+    /// The time of the next liveness check.
     due: Instant,
 }
 
 impl PeerLiveness {
-    /// When it looks again.
+    /// Returns the time of the next liveness check, or `None` if the worker monitors no nodes.
     pub(super) fn due(&self) -> Option<Instant> {
         self.detector.as_ref().map(|detector| detector.due)
     }
 
-    /// A message that speaks of rest is passed on as such only from a node that is there: then this worker will hear of
-    /// it when that node is lost.
+    /// Clears the quiescence flag of a heartbeat or heartbeat reply unless the sender's node is known to be
+    /// up. A group thus quiesces only if this worker will notice when that node fails.
     pub(super) fn filter_rest(&self, from: NodeId, message: &mut Message) {
         if let Message::Heartbeat { rest, .. } | Message::HeartbeatReply { rests: rest, .. } = message
             && *rest
@@ -59,14 +62,17 @@ impl PeerLiveness {
         }
     }
 
-    /// A leader is about to speak to its peers: it rests without those whose nodes are lost.
+    /// Reports to a leader which of its peers are on nodes that are down, so that it can quiesce without
+    /// them. Called before the leader's tick.
     pub(super) fn report_lost_peers(&self, now: Instant, own: ReplicaId, replica: &mut Replica) {
         if self.detector.is_none() || !replica.is_leader() {
             return;
         }
         for (member, node) in &replica.membership().nodes {
             if *member != own {
-                self.is_there(*node); // who was never heard is watched from now on, or it would never count as lost
+                // This call starts monitoring a node that has never sent a node heartbeat, which would
+                // otherwise never count as down.
+                self.is_there(*node);
             }
         }
         for (lost, _) in self.nodes.iter().filter(|(_, presence)| !presence.is_there) {
@@ -76,8 +82,10 @@ impl PeerLiveness {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// Groups of this worker may rest from now on. It is worker `number` of those that share `neighbours`, and whoever
-    /// delivers frames gives the beats in them to those.
+    /// Connects the worker to the node's failure detector, which allows its groups to quiesce.
+    ///
+    /// `number` is the index of this worker among those that share `neighbours`. The code that receives
+    /// frames must pass the beats in them to [`Neighbours::on_beat`].
     pub fn watch(&mut self, neighbours: Arc<Neighbours>, number: usize) {
         self.liveness.detector = Some(Detector {
             neighbours,
@@ -86,7 +94,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         });
     }
 
-    /// Once an interval: sends the beats that are due, and tells the groups of whom it lost or found.
+    /// Sends the node heartbeats that are due, and notifies the groups of nodes that went down or came back.
+    /// Does its work once per heartbeat interval.
     pub(super) fn check_liveness(&mut self) {
         let now = self.moment.now;
         let Some(detector) = self
@@ -115,7 +124,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Peers on nodes to which frames were lost: their replicas here stop pipelining to them.
+    /// Notifies the leaders that have peers on nodes to which frames were lost, so that they stop pipelining
+    /// appends to those peers.
     pub(super) fn report_unreachable(&mut self) {
         let now = self.moment.now;
         for node in std::mem::take(&mut self.liveness.unreachable) {
@@ -133,7 +143,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Every group that this concerns hears whether the node is there.
+    /// Reports whether `node` is up to every leader and every quiescent replica that has a member on it.
     fn report_presence(&mut self, node: NodeId, is_there: bool) {
         let now = self.moment.now;
         for (id, group) in &mut self.groups {
@@ -145,7 +155,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// A replica ends here. If it led, as far as its followers know, they must not go on resting.
+    /// Wakes the quiescent followers of a replica that stops on this node, if they may still regard it as
+    /// their leader.
     pub(super) fn wake_followers(&self, replica: &Replica) {
         let may_be_followed = replica.is_leader() || replica.leader().is_none();
         if let Some(detector) = self.liveness.detector.as_ref().filter(|_| may_be_followed) {
@@ -161,7 +172,8 @@ fn set_support(replica: &mut Replica, now: Instant, node: NodeId, is_there: bool
     }
 }
 
-/// Members of the replica's group that live on `node`: one as a rule, two while one takes the other's place.
+/// Returns the members of the replica's group that are on `node`. There is usually at most one, but there are
+/// two while one replaces the other.
 fn members_on(replica: &Replica, node: NodeId) -> impl Iterator<Item = ReplicaId> + '_ {
     let members = replica.membership().nodes.iter();
     members.filter(move |(_, home)| **home == node).map(|(id, _)| *id)

@@ -21,10 +21,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                     if !self.on_stray(from, group, &envelope) {
                         continue;
                     }
-                    self.groups.get_mut(&group).expect("it woke")
+                    self.groups
+                        .get_mut(&group)
+                        .expect("the dormant replica was just restarted")
                 }
             };
-            // A node speaks for the replicas that live on it. Who is not a member (yet) is raft-core's to judge.
+            // A node may send messages only for the replicas that it hosts. raft-core decides how to treat
+            // senders that are not members.
             let home = found.replica().node_of(envelope.from);
             if home.is_some_and(|home| home != from) {
                 self.counters.misaddressed += 1;
@@ -34,7 +37,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 && !entries.is_empty()
             {
                 if found.loads.is_backlogged(found.replica()) {
-                    continue; // the leader sends the entries again
+                    continue; // The leader will send the entries again.
                 }
                 let (machine, most) = (&self.machine, self.options.payload_bytes_max);
                 let full = self.allowance.refusals.appends_full;
@@ -42,7 +45,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                     .allowance
                     .append(entries, most, |command| machine.growth(command));
                 if self.allowance.refusals.appends_full > full {
-                    self.storage.want_checkpoint(); // an idle node would never make room
+                    // An idle node would never take a checkpoint to free log space by itself.
+                    self.storage.want_checkpoint();
                 }
                 if taken == 0 {
                     continue;
@@ -55,7 +59,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 *self.counters.ignored.entry(ignored).or_default() += 1;
             }
             found.on_heard(sender, now);
-            // Also one that its own message removed: a leader that leaves waits for our acknowledgement.
+            // Remember the node of a sender that is not a member. This includes a leader whose own append has
+            // just removed it, because it still waits for the acknowledgement.
             if may_be_non_member && found.replica().node_of(sender).is_none() {
                 found.members.on_non_member(sender, from);
             }

@@ -13,12 +13,13 @@ use raft_core::{Options, Replica, Restored};
 use std::sync::Arc;
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// A replica begins to exist: its birth is in this turn's batch, before anything of its own.
+    /// Creates and starts a new replica. Its creation record goes into this turn's batch, ahead of any of its
+    /// writes.
     pub(super) fn create(&mut self, mut birth: Birth) {
         let (hard_state, has_promised) = self.replace_uninitialized(&mut birth);
         assert!(
             !self.groups.contains_key(&birth.group),
-            "{} is born twice",
+            "{} was created twice",
             birth.group
         );
         let restored = Restored {
@@ -38,7 +39,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.output.batch.births.push(birth);
     }
 
-    /// Starts a replica; `expected` groups will share the tail budget.
+    /// Opens a group in the state machine and starts its replica, unless it is quarantined. `expected` is the
+    /// number of groups that will share the budget for log tails.
     pub(super) fn open(
         &mut self,
         id: GroupId,
@@ -55,7 +57,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Gives a replica its place among the others.
+    /// Starts a replica, adds it to the worker's groups and marks it as having work.
     pub(super) fn add_replica(
         &mut self,
         id: GroupId,
@@ -88,7 +90,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         assert!(before.is_none(), "{id} was restored twice");
     }
 
-    /// The options of a replica with this share of the tail budget: as a rule those of the one before.
+    /// Returns the options for a replica that gets `share` bytes of the budget for log tails. The previous
+    /// replica's options are usually equal and are then shared.
     fn options_for(&mut self, share: usize) -> Arc<Options> {
         let usual = &self.options.replica;
         let tail_bytes_max = share.max(TAIL_BYTES_PER_GROUP_MIN).min(usual.tail_bytes_max);
@@ -107,7 +110,9 @@ pub(super) fn entry_id_at(restored: &Restored, index: Index) -> EntryId {
         return restored.truncated;
     }
     let found = restored.entries.iter().find(|entry| entry.id.index == index);
-    found.expect("what is applied is in the log or just below it").id
+    found
+        .expect("the applied entry is in the log or directly before it")
+        .id
 }
 
 fn membership_at(restored: &Restored, index: Index) -> Membership {
@@ -123,7 +128,8 @@ fn membership_at(restored: &Restored, index: Index) -> Membership {
     memberships.next().unwrap_or(&restored.membership).clone()
 }
 
-/// As of some entry that is applied, this replica was in the group.
+/// Returns `true` if `replica` is in the restored base membership or in any membership that was applied after
+/// it.
 pub(super) fn was_member(restored: &Restored, replica: ReplicaId) -> bool {
     let applied = restored
         .entries

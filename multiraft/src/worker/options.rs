@@ -7,29 +7,35 @@ use crate::limits::{
 use raft_core::Options;
 use std::time::Duration;
 
-/// How a worker behaves.
+/// The configuration of a [`Worker`](crate::Worker).
 #[derive(Clone, Debug)]
 pub struct WorkerOptions {
-    /// For every replica; `tail_bytes_max` is the most one group may keep.
+    /// The options of every replica. Their `tail_bytes_max` is the most log tail that one group may keep in
+    /// memory.
     pub replica: Options,
-    /// Bytes of log tail that all groups keep in memory together.
+    /// The bytes of log tail that all groups of the worker together keep in memory.
     pub tail_bytes: usize,
-    /// Reads and proposals one group may have waiting; more are refused as `Overloaded`.
+    /// The most reads and proposals that may be pending in one group. Further ones are refused with
+    /// `Overloaded`.
     pub waiting_per_group_max: usize,
-    /// The same for all groups together.
+    /// The most reads and proposals that may be pending in all groups together. Further ones are refused with
+    /// `Overloaded`.
     pub waiting_max: usize,
-    /// Bytes of proposals that may wait, of all groups together; more are refused as `Overloaded`.
+    /// The most payload bytes of proposals that may be pending in all groups together. Further proposals are
+    /// refused with `Overloaded`.
     pub waiting_bytes_max: usize,
-    /// Largest payload of a proposal, if that shall be less than the storage takes; larger ones are refused as `TooLarge`.
+    /// The largest payload of a proposal, in bytes. The storage's limit applies if it is lower. Larger
+    /// proposals are refused with `TooLarge`.
     pub payload_bytes_max: usize,
-    /// How long proposals wait for their outcome after their leader stepped down.
+    /// The proposal timeout: how long a proposal waits for its outcome after its leader has stepped down.
     pub patience: Duration,
-    #[deprecated(note = "has no effect: frames leave at once")]
+    #[deprecated(note = "has no effect: frames are sent at once")]
     #[expect(missing_docs)]
     pub spares_wait: Duration,
-    /// Snapshots sent at a time; more wait. While all of them go to one node, one more may go to another.
+    /// The most snapshots that the worker sends at a time. Further ones are queued. If all of them go to one
+    /// node, one more may go to another node.
     pub snapshots_max: usize,
-    /// Seeds the replicas' election timeouts.
+    /// The seed for the replicas' random election timeouts.
     pub seed: u64,
     #[deprecated(note = "has no effect; to take turns on a runtime of your own, see `host::Host::start_on`")]
     #[expect(missing_docs)]

@@ -35,6 +35,7 @@ impl Output {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    /// Adds the output of one replica to this turn's frames, log batch and entries to apply.
     pub(super) fn fold(&mut self, id: GroupId, mut ready: Ready) {
         if let Some(snapshot) = ready.write.as_ref().and_then(|write| write.install.as_ref()) {
             self.install(id, snapshot);
@@ -81,6 +82,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
+    /// Submits the log batch, with the frames that wait for its fsync, unless it is empty.
     pub(super) fn submit(&mut self) {
         self.output
             .batch
@@ -89,7 +91,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if self.output.batch.is_empty() {
             assert!(
                 self.output.batch.then_send.is_empty(),
-                "what waits for an fsync comes with a write"
+                "frames that wait for an fsync are accompanied by a write"
             );
             return;
         }
@@ -101,7 +103,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.turn.has_submitted = true;
         let usual = self.output.batch.writes.len();
         self.storage.submit(std::mem::take(&mut self.output.batch));
-        self.output.batch.writes.reserve_exact(usual); // the next one will have about as many
+        self.output.batch.writes.reserve_exact(usual); // The next batch will have about as many writes.
     }
 }
 

@@ -4,28 +4,31 @@ use crate::types::{GroupId, Instant, NodeId, ReplicaId};
 use raft_core::{Lapse, LeadershipChange};
 use std::time::Duration;
 
-/// What follows from a turn, beyond what went to network, storage, machine and tickets.
+/// The report of one turn, with the results that were not passed to the network, the storage, the state
+/// machine or a ticket.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// When it took place.
+    /// The time at which the turn started.
     pub now: Instant,
-    /// When the next turn is due if nothing arrives before. In the past or present: at once. None: never.
+    /// The time at which the next turn is due if no event arrives earlier. If it is not in the future, the
+    /// next turn is due at once. `None` means that no timer is armed.
     pub deadline: Option<Instant>,
-    /// Who leads now, where that changed; in group order.
+    /// The leadership changes of this turn, sorted by group.
     pub leadership: Vec<(GroupId, LeadershipChange)>,
-    /// Groups that were split off others, and began to exist here: they live on this worker, wherever their numbers
-    /// would put them.
+    /// The groups that splits created in this turn. They stay on this worker, even if their IDs would assign
+    /// them to another one.
     pub born: Vec<GroupId>,
-    /// Groups whose replicas here ended.
+    /// The groups whose local replica was destroyed or quarantined in this turn.
     pub gone: Vec<GroupId>,
-    /// Snapshots that did not get to a peer, and why.
+    /// The snapshots that failed to reach a peer, each with its group, the peer and the reason.
     pub snapshots_failed: Vec<(GroupId, ReplicaId, String)>,
-    /// Signs that a member of a group forgot what it had promised, and the node that this member lives on.
+    /// Evidence that a member of a group has lost state that it had promised to keep, with that member's node
+    /// if it is known.
     pub lapses: Vec<(GroupId, Option<NodeId>, Lapse)>,
-    /// How long it took, without the disk.
+    /// The duration of the turn, which does not include the time that the store needs to write its batch.
     pub took: Duration,
-    /// Frames left at once.
+    /// Whether the turn sent frames that did not have to wait for an fsync.
     pub has_sent: bool,
-    /// The store was given something to write.
+    /// Whether the turn submitted a batch to the store.
     pub has_submitted: bool,
 }

@@ -52,11 +52,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             Err(refusal) => ticket.answer(Outcome::Refused(refusal)),
         }
         if self.allowance.refusals.log > full {
-            self.storage.want_checkpoint(); // an idle node would never make room for a large one
+            // An idle node would never take a checkpoint by itself, so a large proposal would never fit.
+            self.storage.want_checkpoint();
         }
     }
 
-    /// The group a request is for, unless it must be refused.
+    /// Counts a request against the worker's limits and returns its group, or returns the reason to refuse
+    /// it. For a proposal, `write` holds its size, its growth and whether it may grow the state slightly.
     fn admit(&mut self, group: GroupId, write: Option<(usize, u64, bool)>) -> Result<&mut Group, Refusal> {
         if self.stopped {
             return Err(Refusal::Stopping);

@@ -1,4 +1,5 @@
-//! A worker's part in snapshots: raft-core's orders become streams, and what arrives is weighed, installed, answered.
+//! Handles snapshots on a worker. It turns raft-core's requests to send a snapshot into streams, and it
+//! checks, installs and acknowledges incoming snapshots.
 
 use super::{Worker, touch};
 use crate::group::Installing;
@@ -10,7 +11,7 @@ use crate::storage::{Install, RaftStorage};
 use crate::types::{GroupId, Life, NodeId};
 use raft_core::{OrderId, Replica, Snapshot, SnapshotOrder, SnapshotOutcome};
 
-const OVERLAPS: &str = "another group of this node serves some of its keys";
+const OVERLAPS: &str = "another group on the receiving node serves some of the snapshot's keys";
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn on_snapshot(&mut self, event: SnapshotEvent) {
@@ -21,7 +22,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// A stream of ours has ended.
+    /// Handles the outcome of a snapshot stream that this worker started.
     fn on_sent(&mut self, sent: &Sent) {
         self.shipping.ended(sent);
         match sent.outcome {
@@ -31,7 +32,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.counters.snapshots_failed += 1;
                 let applied = self.status(sent.group).map(|status| status.applied);
                 if sent.too_old.is_some_and(|held| applied > Some(held)) {
-                    self.storage.want_checkpoint(); // an idle node would never take one
+                    // The snapshot may have been too old, and an idle node would never take a newer
+                    // checkpoint by itself.
+                    self.storage.want_checkpoint();
                 }
                 let why = (sent.group, sent.peer, sent.reason.clone());
                 self.turn.snapshots_failed.push(why);
@@ -50,7 +53,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// The answer goes to a thread that waits, or has given up.
+    /// Decides whether to accept an offered snapshot, and sends the decision to the receiving thread, which
+    /// may have timed out already.
     fn on_offered(&mut self, offer: &Offer) {
         let now = self.moment.now;
         let checked = self.addressee(offer.node, offer.address).and_then(|found| {
@@ -90,10 +94,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                     id: head.snapshot,
                     membership: head.membership.clone(),
                 };
-                let found = self.groups.get_mut(&address.group).expect("the addressee");
+                let found = self
+                    .groups
+                    .get_mut(&address.group)
+                    .expect("the addressee was just looked up");
                 let replica = touch(&mut self.busy, address.group, found);
                 let installed = replica.install(now, address.from, address.term, snapshot);
-                installed.expect("it was just found to be news");
+                installed.expect("the replica has just accepted the offer");
                 found.installing = Some(Box::new(Installing {
                     staging: staged.hand_over(),
                     head,
@@ -102,12 +109,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
             Err(why) => {
                 self.counters.snapshots_declined += 1;
-                let _ = reply.try_send(Err(why)); // what was staged goes with `staged`
+                let _ = reply.try_send(Err(why)); // Dropping `staged` deletes the staged data.
             }
         }
     }
 
-    /// The replica that a snapshot is for, if it may have one.
+    /// Returns the replica that a snapshot is addressed to, or the reason why it cannot accept a snapshot
+    /// now.
     fn addressee(&mut self, node: NodeId, address: Address) -> Result<&mut Replica, String> {
         let Address { group, from, to, .. } = address;
         if self.stopped {
@@ -118,21 +126,27 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if self.allowance.is_short() && !(has_state && self.storage.checks_snapshot_space()) {
             return Err(SnapshotFailure::NO_SPACE.to_owned());
         }
-        let found = found.ok_or_else(|| format!("no replica of {group} lives here"))?;
+        let found = found.ok_or_else(|| format!("the receiving node has no replica of {group}"))?;
         let home = found.replica().membership().nodes.get(&from);
         if to != found.id || home.is_some_and(|home| *home != node) {
             self.counters.misaddressed += 1;
-            return Err(format!("{from} does not live there, or {to} not here"));
+            return Err(format!(
+                "the snapshot is misaddressed: {from} is not on the sending node, or {to} is \
+                 not on the receiving node"
+            ));
         }
         if !self.storage.is_settled(group) {
-            self.storage.want_checkpoint(); // an idle node would never take one, nor the snapshot
-            return Err(format!("a group that was split off {group} needs its log"));
+            // An idle node would never take a checkpoint by itself, and so would never accept the snapshot.
+            self.storage.want_checkpoint();
+            return Err(format!(
+                "a group that was split off {group} needs its log until the next checkpoint"
+            ));
         }
         found.on_heard(from, self.moment.now);
         Ok(touch(&mut self.busy, group, found))
     }
 
-    /// The batch that makes the group's snapshot durable carries this.
+    /// Adds the installation of a group's staged snapshot to this turn's batch.
     pub(super) fn install(&mut self, id: GroupId, snapshot: &Snapshot) {
         let group = self.groups.get(&id).expect("touched groups exist");
         let installing = group.installing.as_ref();
@@ -153,8 +167,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         });
     }
 
-    /// The store has put the snapshot in the place of the group's log and state: so does the machine, before the
-    /// replica hears.
+    /// Completes a snapshot installation after the store has durably replaced the group's log and state. The
+    /// state machine switches to the snapshot before the replica learns that the write is durable.
     pub(super) fn on_installed(&mut self, id: GroupId, life: Life, is_installed: bool) {
         if self.live(id, life).is_none() {
             return;
@@ -184,7 +198,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let _ = reply.try_send(Ok(snapshot.index));
     }
 
-    /// Takes what raft-core wants sent, and what it wants no more.
+    /// Queues the snapshots that raft-core wants sent, and cancels those that it has withdrawn.
     pub(super) fn ship(&mut self, id: GroupId, orders: Vec<SnapshotOrder>, cancelled: Vec<OrderId>) {
         let group = self.groups.get(&id).expect("touched groups exist");
         let life = group.life;

@@ -1,23 +1,30 @@
-//! Groups that are born by splits. An entry of the parent's log says so, and is applied on every node in its own time.
+//! Starts the groups that splits create.
 //!
-//! * **B1, one turn.** A child begins to exist in the turn that applies the split, on the parent's worker: no checkpoint comes
-//!   between, and no other group changes the parent meanwhile. Its birth is submitted in that turn, too, before a removal
-//!   of the parent could be: the store knows from then on that the parent is needed.
-//! * **B2, replays.** Until a checkpoint holds the child, its state is what the parent's replay makes ([`RestoredGroup::after`]).
-//!   So a restart keeps such a child back, log and vote, until its parent has come to the split again; then it opens as it was.
-//!   A replay also names children that have a state of their own by now, or ended: those are left alone.
-//! * **B3, a leader at once.** Nobody leads a newborn group. The node that leads its parent campaigns at once. It also tells the
-//!   parent's followers at once that the split is committed. A node that has not applied the split has no such group yet, and drops
-//!   a request for its vote. So the campaign is repeated, ever more rarely, until election timeouts take over.
-//! * **B4, the worker decides.** The state machine makes a child's state before the worker decides whether the child is created. The
-//!   store cannot make that decision, because it learns of a snapshot, a tombstone or a newer replica of the child only when they are
-//!   durable. So if the worker does not create the child, it has the state discarded ([`StateMachine::discard_child`]). Otherwise the
-//!   next checkpoint would hold a state that belongs to no replica.
-//! * **B5, the voters apply the split before they leave.** A child starts with the voters that its parent had at the split, and
-//!   elects a leader only if one of them has its state. A voter that is removed before it applies the split never gets that
-//!   state. So a leader refuses changes of the membership while its log holds an unapplied split, and the majority that
-//!   accepts the next change therefore knows that the split is committed. A replica that knows this ignores the news of its
-//!   removal until it has applied the split.
+//! A split is an entry in the parent's log, and each node applies it at its own pace. The new group is called
+//! the child. These rules apply:
+//!
+//! * **B1, one turn.** A child is created in the turn that applies the split, on the parent's worker. No
+//!   checkpoint comes in between, and no other group changes the parent in the meantime. The child's creation
+//!   record is submitted in the same turn, before any removal of the parent can be, so the store knows from
+//!   then on that the parent is needed.
+//! * **B2, replays.** Until a checkpoint contains the child, a restart recreates its state by replaying the
+//!   parent's log ([`RestoredGroup::after`]). So a restart holds such a child back, with its log and vote,
+//!   until the parent has applied the split again. The child then starts as it was. A replay also reports
+//!   children that have a state of their own by then, or that were destroyed. The worker leaves those alone.
+//! * **B3, an immediate election.** A new group has no leader, so the node that leads the parent campaigns at
+//!   once. It also notifies the parent's followers at once that the split is committed. A node that has not
+//!   applied the split does not have the child yet, and drops vote requests for it. The campaign is therefore
+//!   repeated at growing intervals, until election timeouts take over.
+//! * **B4, the worker decides.** The state machine makes a child's state before the worker decides whether
+//!   the child is created. The store cannot make that decision, because it learns of a snapshot, a tombstone
+//!   or a newer replica of the child only when they are durable. So if the worker does not create the child,
+//!   it has the state discarded ([`StateMachine::discard_child`]). Otherwise the next checkpoint would hold a
+//!   state that belongs to no replica.
+//! * **B5, the voters apply the split before they leave.** A child starts with the voters that its parent had
+//!   at the split, and elects a leader only if one of them has its state. A voter that is removed before it
+//!   applies the split never gets that state. So a leader refuses membership changes while its log holds an
+//!   unapplied split, and the majority that accepts the next change therefore knows that the split is
+//!   committed. A replica that knows this ignores notices of its removal until it has applied the split.
 
 use super::{Worker, touch};
 use crate::group::ChildCampaigns;
@@ -27,16 +34,18 @@ use crate::storage::{Birth, RaftStorage, RestoredGroup, Split};
 use crate::types::{Entry, GroupId, HardState, Payload, ReplicaId};
 use raft_core::ReadId;
 
-/// A child whose parent's replay has not come to the split.
+/// A restored child group that cannot start until the replay of its parent's log reaches the split.
 #[derive(Debug)]
 pub(super) struct HeldBack {
     found: RestoredGroup,
-    /// The host wants it gone as soon as it is there.
+    /// The `lowest` ID of a `Control::Remove` that arrived in the meantime. The removal is executed as soon
+    /// as the child starts.
     removed_below: Option<ReplicaId>,
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
-    /// True: a restart found this group, and it waits for its parent's replay.
+    /// Holds back a restored group if it must wait for the replay of its parent's log (B2), and returns
+    /// `true` in that case.
     pub(super) fn hold_back(&mut self, found: &RestoredGroup) -> bool {
         let waits = found.after.is_some();
         if waits {
@@ -68,7 +77,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         matches!(&entry.payload, Payload::Command(_, command) if self.machine.may_split(command))
     }
 
-    /// Who was split off in this turn, and off whom, begins to exist.
+    /// Starts the groups that were split off in this turn. Each element of `children` holds the parent's ID
+    /// and the child.
     pub(super) fn start_children(&mut self, children: Vec<(GroupId, SplitChild)>) {
         for (parent, child) in children {
             let group = child.group;
@@ -87,10 +97,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// None: nothing of it is to live here, or something does or did already.
+    /// Returns the creation record for this node's replica of `child`. Returns `None` if the child has no
+    /// member on this node, or if that replica exists or has existed already.
     fn birth(&self, parent: GroupId, child: SplitChild) -> Option<Birth> {
         let parent_group = self.groups.get(&parent).expect("touched groups exist");
-        let here = parent_group.members.home()?; // also when it was removed in the same turn, by an entry after the split
+        // The node is known even if an entry after the split removed the parent's replica in the same turn.
+        let here = parent_group.members.home()?;
         let mut members = child.membership.nodes.iter();
         let (&replica, _) = members.find(|(_, node)| **node == here)?;
         let hard_state = HardState {
@@ -112,7 +124,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         (!self.has_existed(birth.group, replica)).then_some(birth)
     }
 
-    /// Its parent has replayed the split: what the child's log says can follow.
+    /// Starts a child that was held back, after its parent has replayed the split. The child can then apply
+    /// its own log.
     fn open_held_back(&mut self, held_back: HeldBack) {
         let RestoredGroup {
             group,
@@ -127,7 +140,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// The order to remove a group that waits for its parent's replay is kept until then.
+    /// Postpones the removal of a group that waits for the replay of its parent's log. Returns `false` if the
+    /// group is not waiting.
     pub(super) fn remove_later(&mut self, group: GroupId, lowest: ReplicaId) -> bool {
         let held_back = self.lifecycle.held_back.get_mut(&group);
         held_back
@@ -135,7 +149,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             .is_some()
     }
 
-    /// Whoever leads the parent is the first to campaign.
+    /// Starts an election in the new group `child` if this node leads `parent` (B3).
     fn campaign_for_child(&mut self, parent: GroupId, child: GroupId) {
         let now = self.moment.now;
         let Some(found) = self
@@ -145,7 +159,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         else {
             return;
         };
-        // Nobody waits for this read: the round of heartbeats that it causes brings the commit index to the followers.
+        // This read has no waiter. It triggers a round of heartbeats, which carries the commit index to the
+        // followers.
         self.ids.read += 1;
         let _ = touch(&mut self.busy, parent, found).read(now, ReadId(self.ids.read));
         let created = self.groups.get_mut(&child).expect("it was just created");
@@ -153,7 +168,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         touch(&mut self.busy, child, created).campaign(now);
     }
 
-    /// A campaign for a newborn group may have come too early for the others.
+    /// Repeats the campaign of a newly split group if that is due, because the other nodes may not have
+    /// created the group in time for the previous one.
     pub(super) fn campaign_again(&mut self, child: GroupId) {
         let now = self.moment.now;
         let Some(found) = self.groups.get_mut(&child) else {

@@ -1,4 +1,5 @@
-//! Turns of three workers in one thread: what leaves when, who is answered what, what a restart finds.
+//! Tests that run three workers on one thread, and check when frames are sent, how requests are answered and
+//! what a restart restores.
 
 use super::*;
 use crate::bulk::{Bulk, BulkHandle};
@@ -37,12 +38,12 @@ mod withdrawn;
 const NODES: usize = 3;
 const GROUP: GroupId = GroupId(1);
 
-/// Frames a node sent and nobody delivered yet.
+/// A fake network that holds one node's sent frames and streams until the test delivers them.
 #[derive(Clone, Debug, Default)]
 struct Wire {
     frames: Arc<Mutex<Vec<Outgoing>>>,
     bulks: Arc<Mutex<Vec<Bulk>>>,
-    /// The room for entries that every turn finds on every link.
+    /// The capacity for entries that the network reports for every link in every turn.
     room: Arc<Mutex<Option<usize>>>,
 }
 
@@ -91,7 +92,7 @@ impl AnswerSink for Clerk {
 struct TestClock {
     now: Cell<u64>,
     wall: Cell<u64>,
-    /// Passes whenever somebody looks.
+    /// The nanoseconds by which the monotonic clock advances each time it is read.
     step: Cell<u64>,
 }
 
@@ -150,17 +151,17 @@ impl Node {
     }
 }
 
-/// Three nodes with the same groups.
+/// A test cluster of three nodes that host the same groups.
 struct Trio {
     nodes: Vec<Node>,
     clock: TestClock,
     clerk: Arc<Clerk>,
     options: WorkerOptions,
-    /// Nodes that nothing reaches and nothing leaves.
+    /// The partitioned nodes, which can neither send nor receive.
     cut_off: Vec<usize>,
-    /// Nodes whose disks hang.
+    /// The nodes whose disks complete no writes.
     hanging: Vec<usize>,
-    /// A node, and the group of which it hears nothing.
+    /// A node, and a group whose messages to that node are dropped.
     deaf: Option<(usize, GroupId)>,
     tickets: u64,
 }
@@ -194,7 +195,7 @@ impl Trio {
         trio
     }
 
-    /// Node 0 leads every group, and everyone knows.
+    /// Creates a cluster in which node 0 leads every group and all nodes know it.
     fn led_by_first(groups: u64) -> Trio {
         let mut trio = Trio::new(groups);
         trio.lead(0, groups);
@@ -226,7 +227,7 @@ impl Trio {
         self.nodes[node].wire.frames.lock().unwrap().clone()
     }
 
-    /// Frames of a node reach their receivers' inboxes.
+    /// Delivers the frames that `node` has sent to the inboxes of their receivers, and returns their number.
     fn deliver(&mut self, node: usize) -> usize {
         let frames = std::mem::take(&mut *self.nodes[node].wire.frames.lock().unwrap());
         let count = frames.len();
@@ -258,7 +259,7 @@ impl Trio {
         count
     }
 
-    /// Everything that can happen without time passing happens.
+    /// Runs turns, disk writes and deliveries until nothing more happens without advancing the clock.
     fn settle(&mut self) {
         for _ in 0..1000 {
             let mut busy = false;
@@ -283,7 +284,7 @@ impl Trio {
         panic!("it never settles");
     }
 
-    /// Time passes, in steps of 10 ms.
+    /// Runs the cluster for `duration`, in steps of 10 ms.
     fn pass(&mut self, duration: Duration) {
         let until = Instant(self.clock.now.get()) + duration;
         while Instant(self.clock.now.get()) < until {
@@ -293,7 +294,7 @@ impl Trio {
         }
     }
 
-    /// Time passes until one of these nodes leads.
+    /// Runs the cluster until one of `nodes` leads, and returns that node.
     fn await_leader(&mut self, nodes: std::ops::Range<usize>) -> usize {
         for _ in 0..300 {
             self.pass(Duration::from_millis(10));
@@ -477,7 +478,8 @@ fn reads_that_take_long_take_several_turns() {
     assert_eq!(most_reads_a_turn(b"short", each + 1), 3);
 }
 
-/// Of ten reads that come together, while the clock goes on by `step` at every look.
+/// Sends ten reads at once, and returns the most that one turn serves. The clock advances by `step` each time
+/// it is read.
 fn most_reads_a_turn(query: &'static [u8], step: u64) -> u64 {
     let mut trio = Trio::led_by_first(1);
     trio.settle();
@@ -552,7 +554,8 @@ fn a_proposal_that_the_next_leader_commits_is_answered() {
     let ticket = trio.propose(0, GROUP, Tally::add(7));
     trio.turn(0);
     trio.deliver(0);
-    trio.cut_off.push(0); // the others hold it; the leader never hears that
+    // The followers have the entry, but the leader never receives their acknowledgements.
+    trio.cut_off.push(0);
     let leader = trio.await_leader(1..NODES);
     trio.cut_off.clear();
     assert_eq!(trio.outcome(ticket), None);
@@ -585,7 +588,7 @@ fn proposals_beyond_the_log_of_a_leader_that_won_it_back_are_given_up() {
     let tickets = [1, 2, 3].map(|number| trio.propose(0, GROUP, Tally::add(number)));
     let leader = trio.await_leader(1..NODES);
     trio.cut_off.clear();
-    trio.pass(Duration::from_millis(200)); // one entry of the next leader replaces all three
+    trio.pass(Duration::from_millis(200)); // One entry of the next leader replaces all three proposals.
     let order = Control::Transfer {
         group: GROUP,
         target: ReplicaId(11),
@@ -595,7 +598,7 @@ fn proposals_beyond_the_log_of_a_leader_that_won_it_back_are_given_up() {
     trio.settle();
     assert_eq!(trio.status(0, GROUP).role, RoleKind::Leader);
     assert_eq!(trio.status(0, GROUP).last.index, Index(3));
-    trio.pass(trio.options.patience); // nobody proposes
+    trio.pass(trio.options.patience); // No further proposal fills their positions.
     for ticket in &tickets[..2] {
         let outcome = trio.outcome(*ticket);
         assert!(
@@ -616,7 +619,7 @@ fn votes_may_arrive_before_the_report_that_the_request_for_them_could_leave() {
         .sender
         .push(Event::Control(Control::Campaign(GROUP)));
     trio.turn(0);
-    trio.nodes[0].disk.sync(); // the requests leave from here; the report gets held up
+    trio.nodes[0].disk.sync(); // The sync sends the requests. Its completion is held back from the worker.
     let report: Vec<Event> = trio.nodes[0].inbox.drain().collect();
     assert!(matches!(report[..], [Event::Storage(Completion::Durable { .. })]));
     trio.deliver(0);
@@ -667,7 +670,7 @@ fn too_much_waiting_is_refused_at_once() {
     assert_eq!(trio.outcome(read), answered(2));
 }
 
-/// Time passes in steps of a heartbeat, and everything happens that can.
+/// Runs the cluster for `beats` heartbeat intervals, and lets it settle after each.
 fn pass(trio: &mut Trio, beats: u64) {
     for _ in 0..beats {
         let interval = trio.options.replica.heartbeat_interval.as_nanos() as u64;
@@ -790,7 +793,7 @@ fn a_stalled_group_holds_no_more_than_its_limit_and_leaves_the_others_theirs() {
         },
     );
     trio.lead(0, 2);
-    let payload = || Bytes::from(vec![0; 68]); // 100 bytes each, as the log counts
+    let payload = || Bytes::from(vec![0; 68]); // Each entry counts as 100 bytes in the log.
     let stalled: Vec<u64> = (0..30).map(|_| trio.propose(0, GROUP, payload())).collect();
     trio.turn(0);
     let overloaded = |trio: &Trio, tickets: &[u64]| {
@@ -807,7 +810,7 @@ fn a_stalled_group_holds_no_more_than_its_limit_and_leaves_the_others_theirs() {
     trio.turn(0);
     assert_eq!(overloaded(&trio, &more), 1, "nothing was committed");
 
-    // Reads have no such limit: they come until the others would get nothing.
+    // Reads have no limit of that kind, so they are accepted until they would starve other groups.
     let reads: Vec<u64> = (0..50).map(|_| trio.read(0, GROUP, b"")).collect();
     let others: Vec<u64> = (0..5).map(|_| trio.propose(0, GroupId(2), payload())).collect();
     trio.turn(0);
@@ -848,7 +851,8 @@ fn a_checkpoint_asked_for_is_answered_when_it_holds_what_was_applied() {
     trio.settle();
     let first = ask(&mut trio, GROUP);
     trio.turn(0);
-    // It froze for the first wish; what is applied now needs another checkpoint.
+    // The worker has frozen its state for the first request, so entries that are applied from here on need
+    // another checkpoint.
     trio.propose(0, GROUP, Tally::add(1));
     trio.settle();
     let second = ask(&mut trio, GROUP);
@@ -918,7 +922,7 @@ fn a_turn_without_events_touches_nothing() {
     );
 }
 
-/// The groups that a turn of this node touched.
+/// Runs one turn on `node`, and returns the number of groups that it touched.
 fn visits(trio: &mut Trio, node: usize) -> u64 {
     let before = trio.counters(node).touched;
     trio.turn(node);
@@ -932,7 +936,7 @@ fn a_follower_is_visited_for_a_durable_write_that_is_committed_already() {
     trio.turn(0);
     trio.deliver(0);
     trio.turn(1);
-    // The others commit it, and say so, while this follower's disk is slow.
+    // The other two nodes commit the entry and announce that, while this follower's disk is slow.
     for node in [0, 2] {
         trio.turn(node);
         while trio.nodes[node].disk.sync_one() {}
@@ -1002,7 +1006,7 @@ fn a_restart_finds_what_was_acknowledged_with_and_without_a_checkpoint() {
             trio.settle();
         }
     }
-    trio.pass(Duration::from_millis(300)); // the followers learn the commit index, the log is cut
+    trio.pass(Duration::from_millis(300)); // The followers learn the commit index, and the log is truncated.
     assert!(
         trio.status(1, GROUP).truncated > Index(0),
         "nobody needs the beginning any more"

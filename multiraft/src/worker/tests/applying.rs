@@ -1,4 +1,4 @@
-//! Entries and reads that wait for loads from the disk, and the time limit for applying.
+//! Tests entries and reads that wait for loads from the disk, and the time limit for applying.
 
 use super::*;
 use crate::limits::{APPLY_TIME_SOFT, LOAD_ROUNDS_MAX, UNAPPLIED_BYTES_MAX};
@@ -17,7 +17,7 @@ impl Trio {
         std::mem::take(&mut self.nodes[node].worker.machine.cache.prepared)
     }
 
-    /// Has the first node commit `count` commands that add 1, all in one turn.
+    /// Commits `count` commands that each add 1, all proposed in one turn of the first node.
     fn commit_ones(&mut self, count: usize) {
         for _ in 0..count {
             self.propose(0, GROUP, Tally::add(1));
@@ -29,7 +29,7 @@ impl Trio {
         self.nodes[node].worker.machine.sum(GROUP)
     }
 
-    /// Ends the loads that are queued, and wakes the worker.
+    /// Completes the queued disk loads of `node`, and wakes its worker.
     fn wake_after_loads(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         node.worker.machine.cache.loaded = node.worker.machine.cache.queued;
@@ -37,7 +37,7 @@ impl Trio {
         node.sender.push(Event::Storage(wake));
     }
 
-    /// Ends the loads that are queued, and lets everything happen that follows from it.
+    /// Completes the queued disk loads of `node`, and lets the cluster settle.
     pub(super) fn end_loads(&mut self, node: usize) {
         self.wake_after_loads(node);
         self.settle();

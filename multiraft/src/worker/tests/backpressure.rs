@@ -1,4 +1,4 @@
-//! Groups that share a link with little room.
+//! Tests flow control for groups that share a link with little capacity.
 
 use super::*;
 use crate::limits::{DEFERRED_POLL_INTERVAL, SMALL_APPEND_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! Replicas whose state cannot be trusted: rules X1 to X3 of `worker::bars`.
+//! Tests the quarantine of replicas whose state cannot be trusted (rules X1 to X3 of `worker::bars`).
 
 use super::*;
 use raft_core::MemberChange;

@@ -1,8 +1,10 @@
-//! Three workers under whatever can happen to them, drawn by a seed: the events that hosts, operators and other nodes cause, in any
-//! order, beside crashes, hanging disks, clocks that step back and frames that are lost. Everything asserts its invariants
-//! itself, so a run is good if nobody panics, and if in the end nobody is left without an answer.
+//! A randomized test of three workers.
 //!
-//! `FLOTILLA_CHAOS_SEED=n` runs one seed, `FLOTILLA_CHAOS_SEEDS=n` that many.
+//! A seed determines a sequence of events from hosts, operators and other nodes, mixed with crashes, hanging
+//! disks, clocks that go backwards and lost frames. The code under test asserts its own invariants. So a run
+//! passes if nothing panics and every request is answered in the end.
+//!
+//! Set `FLOTILLA_CHAOS_SEED=n` to run seed `n`, or `FLOTILLA_CHAOS_SEEDS=n` to run `n` seeds.
 
 use super::snapshots::Fate;
 use super::*;
@@ -12,14 +14,14 @@ use crate::snapshot::SnapshotStaging;
 use raft_core::MemberChange;
 
 const SEEDS: u64 = 150;
-/// Seeds that found something once: a birth took the place of a replica whose snapshot was being installed.
+/// Seeds that have found a bug. With seed 470, a new replica replaced one whose snapshot was being installed.
 const FOUND: [u64; 1] = [470];
 const STEPS: u64 = 2_000;
-/// Groups that splits may add.
+/// The most groups that splits may add in one run.
 const CHILDREN_MAX: u64 = 3;
 const MILLISECOND: u64 = 1_000_000;
 
-/// Xorshift, with a multiplication at the end.
+/// A xorshift random number generator with a final multiplication.
 struct Dice(u64);
 
 impl Dice {
@@ -46,9 +48,9 @@ struct Chaos {
     children: u64,
     splits: bool,
     is_barred: bool,
-    /// Numbers replicas that were added.
+    /// A counter from which the IDs of added replicas are derived.
     added: u64,
-    /// Older states of the nodes' disks, to which they may go back.
+    /// Older copies of the nodes' disks, to which a node may be rolled back.
     copies: [Option<MemDisk>; NODES],
 }
 
@@ -56,7 +58,7 @@ impl Chaos {
     fn new(seed: u64) -> Chaos {
         let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         for _ in 0..5 {
-            dice.below(2); // the first numbers of neighbouring seeds are alike
+            dice.below(2); // Discard the first numbers, because they are similar for adjacent seeds.
         }
         let groups = 1 + dice.below(3);
         let mut options = WorkerOptions {
@@ -136,7 +138,7 @@ impl Chaos {
         );
     }
 
-    /// Time passes, or the clock that all share steps back.
+    /// Advances the clock that all nodes share, or occasionally sets it back.
     fn pass(&mut self) {
         let clock = &self.trio.clock;
         if self.dice.below(12) == 0 {
@@ -149,7 +151,7 @@ impl Chaos {
         clock.wall.set(clock.wall.get() + step);
     }
 
-    /// What hosts and operators want.
+    /// Sends `node` a random control command, as a host or an operator would.
     fn order(&mut self, node: usize) {
         let (group, other) = (self.group(), NodeId(1 + self.dice.below(NODES as u64)));
         let ticket = self.trio.ticket();
@@ -222,7 +224,7 @@ impl Chaos {
         self.trio.propose(node, group, Tally::split(child, &voters));
     }
 
-    /// Checkpoints and snapshots, which may go wrong, and what always does.
+    /// Runs a random checkpoint or snapshot transfer on `node`, which may fail, or injects a fault.
     fn fail(&mut self, node: usize) {
         match self.dice.below(6) {
             0..=1 => {
@@ -251,7 +253,7 @@ impl Chaos {
         }
     }
 
-    /// A node's disk is copied, or goes back to what it was then.
+    /// Copies the disk of `node`, or rolls the disk back if a copy already exists.
     fn forget(&mut self, node: usize) {
         let Some(disk) = self.copies[node].take() else {
             self.copies[node] = Some(self.trio.nodes[node].disk.copy());
@@ -267,7 +269,7 @@ impl Chaos {
         self.trio.nodes[node].sender.push(event);
     }
 
-    /// All faults end: whoever still waits gets an answer.
+    /// Clears all faults, and runs the cluster so that every pending request is answered.
     fn recover(&mut self) {
         self.trio.cut_off.clear();
         self.trio.hanging.clear();
@@ -285,7 +287,7 @@ impl Chaos {
     }
 }
 
-/// Snapshots on this thread, so that a seed gives the same run again.
+/// Transfers snapshots on the test's own thread, so that a seed always reproduces the same run.
 impl Trio {
     fn carry_along(&mut self, node: usize, fate: Fate) {
         let bulk = self.nodes[node].wire.bulks.lock().unwrap().remove(0);
@@ -335,7 +337,8 @@ fn run(seed: u64) -> Counters {
     chaos.trio.counters(0)
 }
 
-/// What those disks held that were not copied in time is lost: what remains to see is that nobody ends for it.
+/// Runs one seed with disks that are rolled back. Rollbacks lose data, so this run checks only that no worker
+/// panics.
 fn run_forgetfully(seed: u64) -> Counters {
     let mut chaos = Chaos::new(seed);
     for _ in 0..STEPS {
@@ -393,7 +396,8 @@ fn whatever_happens_nobody_panics_and_everybody_is_answered() {
             .zip(counts)
             .for_each(|(total, count)| *total += count);
     }
-    // Counted since the last start of node 1. A run in which little happened would prove little.
+    // The totals count from the last start of node 1. They must not be zero, because a run in which little
+    // happened would prove little.
     println!("{seeds:?}: elected, applied, read, installed, removed: {totals:?}");
     assert!(
         seeds.end - seeds.start < SEEDS || totals.iter().all(|total| *total > 0),

@@ -1,11 +1,12 @@
-//! Disks that take writes and finish none, while everything else on the node goes on.
+//! Tests disks that accept writes and never complete them, while the rest of the node keeps running.
 
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Trio {
-    /// Who leads each group, as the nodes whose disks move see it.
+    /// Returns the leader of each group. If several nodes claim to lead, the last one wins, because these
+    /// tests hang the first node's disk.
     fn leaders(&self, groups: u64) -> Vec<Option<usize>> {
         let leads = |node: &usize, group| self.status(*node, GroupId(group)).role == RoleKind::Leader;
         let leader = |group| (0..NODES).rev().find(|node| leads(node, group));
@@ -19,7 +20,8 @@ fn a_leader_whose_disk_hangs_hands_over_and_everyone_is_answered() {
     trio.hanging = vec![0];
     let write = trio.propose(0, GROUP, Tally::add(1));
     trio.pass(SECOND);
-    let read = trio.read(0, GROUP, b""); // it must see that write, which the others committed
+    // The read must reflect the write, which the other nodes have committed.
+    let read = trio.read(0, GROUP, b"");
     trio.pass(SECOND);
     assert_eq!(trio.leaders(1), [Some(0)], "it may be slow");
     assert_eq!((trio.outcome(write), trio.outcome(read)), (None, None));
@@ -50,7 +52,8 @@ fn a_leader_whose_disk_hangs_hands_over_and_everyone_is_answered() {
 fn a_disk_that_moves_for_others_does_not_hang() {
     let mut trio = Trio::led_by_first(20);
     trio.hanging = vec![0];
-    // Each second one batch is written, of another group; those of the last ones wait for twenty.
+    // The disk completes one batch per second, each for a different group, so the last groups wait for twenty
+    // seconds.
     for group in 1..=20 {
         trio.propose(0, GroupId(group), Tally::add(1));
         trio.turn(0);
@@ -104,7 +107,7 @@ fn groups_at_rest_stay_until_they_are_asked_and_then_hand_over_at_once() {
     trio.pass(SECOND * 4);
     let leaders = trio.leaders(2);
     assert!(leaders[0] != Some(0) && leaders[1] == Some(0), "{leaders:?}");
-    // By now the worker knows of its disk, and takes nothing that it could not answer.
+    // The worker has detected that its disk hangs, so it refuses requests that it could not answer.
     let write = trio.propose(0, GroupId(2), Tally::add(1));
     trio.turn(0);
     assert_eq!(trio.outcome(write), refused(Refusal::NotLeader(None)));

@@ -1,4 +1,5 @@
-//! Replicas that come to live here, and end, by what others say: the rules R1 to R8 of `worker::lifecycle`, one by one.
+//! Tests the creation and destruction of replicas through notices from other nodes (rules R1 to R9 of
+//! `worker::lifecycle`).
 
 use super::snapshots::Fate;
 use super::*;
@@ -11,7 +12,7 @@ fn id(number: u64) -> ReplicaId {
     ReplicaId(GROUP.0 * 10 + number)
 }
 
-/// A group of nodes 1 and 2, led by node 1. Node 3 has never heard of it.
+/// Creates a group on nodes 1 and 2, led by node 1. Node 3 does not know the group.
 fn founded() -> Trio {
     let mut trio = Trio::new(0);
     let founders = Membership::of_voters([(id(1), NodeId(1)), (id(2), NodeId(2))]);
@@ -29,7 +30,7 @@ fn founded() -> Trio {
     trio
 }
 
-/// The same, with a learner on node 3 that has the state.
+/// Creates a group on nodes 1 and 2, with a learner on node 3 that has received the state.
 fn grown() -> Trio {
     let mut trio = founded();
     trio.grow(id(3));
@@ -73,14 +74,14 @@ impl Trio {
         self.nodes[node].worker.status(GROUP).map(|status| status.id)
     }
 
-    /// Node 1 tells node 3.
+    /// Delivers `notice` from node 1 to node 3, and runs a turn there.
     fn tell(&mut self, notice: Notice) {
         let (from, notices) = (NodeId(1), vec![notice]);
         self.nodes[2].sender.push(Event::Notices { from, notices });
         self.turn(2);
     }
 
-    /// A message reaches node 3, from the node of its sender.
+    /// Delivers a Raft message to node 3 from the node that hosts its sender.
     fn hear(&mut self, message: Message1) {
         let (from, to, term, message) = message;
         let node = NodeId(from.0 % 10);
@@ -98,7 +99,7 @@ impl Trio {
         self.turn(2);
     }
 
-    /// What node 3 said since the last look.
+    /// Takes the notices and messages that node 3 has sent since the last call.
     fn said(&mut self) -> (Vec<Notice>, Vec<Message>) {
         let frames = std::mem::take(&mut *self.nodes[2].wire.frames.lock().unwrap());
         let contents = frames
@@ -125,7 +126,7 @@ impl Trio {
         number
     }
 
-    /// The group adds a replica on node 3, which gets its state.
+    /// Adds `replica` on node 3 to the group, and runs until it has received the state.
     fn grow(&mut self, replica: ReplicaId) {
         self.order(&[MemberChange::Add(replica, NodeId(3))]);
         self.pass(Duration::from_millis(300));
@@ -136,7 +137,8 @@ impl Trio {
         assert_eq!(digest(0), digest(2));
     }
 
-    /// Everyone who saw the removal has lost its memory, and the log does not tell either.
+    /// Checkpoints and restarts nodes 1 and 2, so that neither their memory nor their logs record any
+    /// removal.
     fn forget_removals(&mut self) {
         for node in 0..2 {
             self.checkpoint(node);
@@ -181,7 +183,7 @@ fn r2_r3_a_member_is_made_by_a_message_and_gets_its_state_by_a_snapshot_even_of_
 }
 
 impl Trio {
-    /// The replica that was added gets its state.
+    /// Runs the cluster until the added replica has received its snapshot.
     pub(super) fn grow_on(&mut self) {
         self.checkpoint(0);
         for _ in 0..150 {
@@ -335,7 +337,7 @@ fn r6_who_left_before_it_heard_that_it_was_added_asks() {
     trio.settle_with(stream);
     assert_eq!(trio.counters(2).snapshots_installed, 1);
     assert!(!trio.status(2, GROUP).membership.nodes.contains_key(&id(3)));
-    // Somebody of the same term may not have applied the addition.
+    // A member in the same term may not have applied the addition yet.
     let (from, to, saying) = (id(3), id(1), Saying::Ask { last: trio.horizon() });
     let ask = Notice {
         group: GROUP,
@@ -358,7 +360,7 @@ fn r6_who_left_before_it_heard_that_it_was_added_asks() {
 }
 
 impl Trio {
-    /// What node 3 says of itself when it asks.
+    /// Returns the log position that node 3 reports when it asks whether it was removed.
     fn horizon(&self) -> EntryId {
         self.nodes[2].worker.groups[&GROUP].horizon()
     }
@@ -524,22 +526,24 @@ fn an_end_answers_everyone_who_waits_and_drops_what_comes_back() {
     assert_eq!(trio.lives(0), None);
 }
 
-/// A replica without state is let go of once its vote is durable. Until then there is nothing to do about it.
+/// An uninitialized replica becomes dormant only once its vote is durable. Until then, its timer must not
+/// keep the worker busy.
 #[test]
 fn a_disk_that_hangs_keeps_nobody_awake() {
     let mut trio = founded();
     (trio.cut_off, trio.hanging) = (vec![2], vec![2]);
     trio.tell(contact(id(3)));
     trio.hear(vote(id(1), id(3)));
-    trio.pass(STATELESS_PATIENCE + Duration::from_secs(1)); // in which it settles, again and again
+    // The cluster must settle at every step of this period.
+    trio.pass(STATELESS_PATIENCE + Duration::from_secs(1));
     assert_eq!(trio.lives(2), Some(id(3)));
     trio.hanging.clear();
     trio.pass(STATELESS_PATIENCE);
     assert_eq!(trio.lives(2), None);
 }
 
-/// Removes node 3's replica while that node is cut off, and moves the group from node 1, the only other member that it
-/// knew, to node 2. Node 2 does not remember the removal.
+/// Removes node 3's replica while that node is partitioned, and moves the group from node 1, the only other
+/// member that node 3 knew, to node 2. Node 2 does not remember the removal.
 fn left_behind(is_voter: bool, is_barred: bool) -> Trio {
     let mut trio = grown();
     trio.order(&[MemberChange::Remove(id(2))]);
@@ -555,7 +559,7 @@ fn left_behind(is_voter: bool, is_barred: bool) -> Trio {
         trio.crash(2);
     }
     trio.cut_off = vec![2];
-    // The group as it is after these changes: on node 2 alone, with a log that has moved on.
+    // Create the group as it would be after these changes: on node 2 alone, with a log that has advanced.
     let replica = ReplicaId(id(3).0 + 10);
     let moved = Birth {
         replica,

@@ -1,4 +1,5 @@
-//! Memberships that change while everything else goes on, and reads that need no round here.
+//! Tests membership changes during normal operation, and read policies that need no round of heartbeats on
+//! the local node.
 
 use super::*;
 use raft_core::{ChangeRefused, MemberChange};
@@ -9,7 +10,7 @@ fn id(node: u64) -> ReplicaId {
     ReplicaId(GROUP.0 * 10 + node)
 }
 
-/// A group of nodes 1 and 2, led by node 1; a replica of it waits on node 3.
+/// Creates a group on nodes 1 and 2, led by node 1, and a replica on node 3 that waits to be added.
 fn duo() -> Trio {
     let mut trio = Trio::new(0);
     let founders = Membership::of_voters([(id(1), NodeId(1)), (id(2), NodeId(2))]);
@@ -38,7 +39,7 @@ impl Trio {
         self.tickets
     }
 
-    /// Reads and looks at the answer that is there without time passing.
+    /// Reads from `node` with `policy`, and returns the outcome if it arrives without the clock advancing.
     fn read_as(&mut self, node: usize, policy: ReadPolicy) -> Option<Outcome> {
         let ticket = self.ticket();
         let number = ticket.number;
@@ -136,7 +137,7 @@ fn a_replica_that_lags_answers_a_voter_it_does_not_know() {
     trio.pass(Duration::from_millis(100));
     assert_eq!(trio.outcome(added), None, "node 2 is needed");
     trio.cut_off = vec![0];
-    // Node 3 has the entry that adds it, node 2 has not: whatever node 3 says, node 2 can answer.
+    // Node 3 has the entry that adds it, but node 2 does not. Node 2 must still be able to respond to node 3.
     let stranger = GroupMessage {
         group: GROUP,
         envelope: raft_core::Envelope {
@@ -188,7 +189,7 @@ fn a_read_for_which_a_follower_never_becomes_ready_is_refused() {
     let mut trio = Trio::led_by_first(1);
     trio.propose(0, GROUP, Tally::add(3));
     trio.settle();
-    // Node 2 hears how far it must be, and nothing of how to get there.
+    // The follower learns the read index, but does not receive the entries up to it.
     trio.cut_off = vec![2];
     trio.propose(0, GROUP, Tally::add(1));
     trio.settle();
@@ -238,7 +239,7 @@ fn a_voter_that_restarts_without_leases_keeps_its_pledge() {
     trio.lead(0, 1);
     trio.propose(0, GROUP, Tally::add(1));
     trio.pass(Duration::from_millis(200));
-    trio.cut_off = vec![2]; // it asks for votes, and node 1 is loyal to node 0
+    trio.cut_off = vec![2]; // The partitioned node requests votes, while node 1 keeps following node 0.
     trio.pass(Duration::from_secs(1));
     while trio.nodes[2].deadline.unwrap() > Instant(trio.clock.now.get()) + Duration::from_millis(20) {
         trio.pass(Duration::from_millis(10));

@@ -1,4 +1,4 @@
-//! Groups that fall silent, and what wakes them: a node that dies, restarts, or ends its replica.
+//! Tests that idle groups quiesce, and that they wake when a node fails, restarts or destroys its replica.
 
 use super::*;
 use raft_core::MemberChange;
@@ -12,7 +12,7 @@ fn options() -> WorkerOptions {
     options
 }
 
-/// All groups are led by the first node, and rest.
+/// Creates a cluster in which all groups are quiescent and led by the first node.
 fn at_rest() -> Trio {
     let mut trio = Trio::with_options(GROUPS, options());
     trio.lead(0, GROUPS);
@@ -26,7 +26,7 @@ impl Trio {
         [0, 1, 2].map(|node| self.counters(node).resting)
     }
 
-    /// Visits to groups, and messages, on the nodes that are not cut off.
+    /// Returns the sum of group visits and messages on the nodes that are not partitioned.
     fn work(&self) -> u64 {
         let there = (0..NODES).filter(|node| !self.cut_off.contains(node));
         let counters = there.map(|node| self.counters(node));
@@ -35,7 +35,7 @@ impl Trio {
             .sum()
     }
 
-    /// Every group is led by one of `nodes`, and takes a write.
+    /// Asserts that every group is led by one of `nodes` and accepts a write.
     fn is_served(&mut self, nodes: std::ops::Range<usize>) {
         for group in (1..=GROUPS).map(GroupId) {
             let leads = |node: &usize| self.status(*node, group).role == RoleKind::Leader;
@@ -69,7 +69,7 @@ fn groups_of_a_dead_node_are_led_again_and_rest_again() {
     trio.is_served(1..3);
     trio.pass(2 * SECOND);
     assert_eq!(trio.resting()[1..], [GROUPS; 2]);
-    // The dead one returns, and its replicas lack what was written meanwhile.
+    // The failed node returns, and its replicas lack the writes that it missed.
     trio.cut_off.clear();
     trio.pass(2 * SECOND);
     assert_eq!(trio.resting(), [GROUPS; 3]);
@@ -86,7 +86,7 @@ fn groups_of_a_dead_node_are_led_again_and_rest_again() {
 fn a_restart_that_is_too_quick_to_be_missed_wakes_the_followers() {
     let mut trio = at_rest();
     trio.crash(0);
-    // It comes back without its campaigns: nobody but its beats tells that it restarted.
+    // Keep the restarted node from campaigning, so that only its node heartbeats reveal the restart.
     for group in (1..=GROUPS).map(GroupId) {
         let delay = 3600 * SECOND;
         let order = Control::Delay { group, delay };
@@ -139,7 +139,8 @@ fn nobody_rests_with_a_node_that_does_not() {
     );
 }
 
-/// A voter would campaign, and so end the leader's rest. Who has no vote can only ask.
+/// A returning voter would campaign and thereby wake the quiescent leader. A learner has no vote, so it can
+/// only send `Ask`.
 #[test]
 fn a_learner_that_returns_without_beats_is_heard_by_a_leader_at_rest() {
     let mut trio = Trio::with_options(1, options());

@@ -1,4 +1,5 @@
-//! Snapshots between workers: ordered when the log is cut, streamed on threads of the network's, installed by a batch.
+//! Tests snapshots between workers, which are requested after log truncation, streamed on network threads and
+//! installed through a log batch.
 
 use super::*;
 use crate::bulk::{BulkOutcome, BulkSink};
@@ -7,7 +8,7 @@ use crate::shipping::Order;
 use crate::snapshot::SnapshotStaging;
 use std::thread::JoinHandle;
 
-/// What becomes of the bytes on their way.
+/// The fault, if any, that the test network injects into a snapshot stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Arrive,
@@ -21,7 +22,8 @@ fn cutting(kept_bytes_max: u64) -> WorkerOptions {
 }
 
 impl Trio {
-    /// Node 0 leads, node 2 misses writes to all groups, and nobody has the log of them any more.
+    /// Creates a cluster that node 0 leads, in which node 2 has missed writes to all groups and the other
+    /// nodes have truncated those entries.
     fn with_one_left_behind(groups: u64) -> Trio {
         let mut trio = Trio::with_options(groups, cutting(0));
         trio.lead(0, groups);
@@ -46,12 +48,12 @@ impl Trio {
         self.settle();
     }
 
-    /// Streams that a node began and nobody carries yet.
+    /// Returns the number of streams that `node` has opened and that the test has not transferred yet.
     pub(super) fn bulks(&self, node: usize) -> usize {
         self.nodes[node].wire.bulks.lock().unwrap().len()
     }
 
-    /// Carries a node's oldest stream on a thread.
+    /// Transfers the oldest stream of `node` on a new thread.
     pub(super) fn carry(&mut self, node: usize, fate: Fate) -> JoinHandle<()> {
         let bulk = self.nodes[node].wire.bulks.lock().unwrap().remove(0);
         let to = &self.nodes[bulk.to.0 as usize - 1];
@@ -85,7 +87,7 @@ impl Trio {
         })
     }
 
-    /// Everything but time goes on until the stream has ended.
+    /// Runs the cluster, without advancing the clock, until the thread that transfers `stream` has exited.
     pub(super) fn settle_with(&mut self, stream: JoinHandle<()>) {
         while !stream.is_finished() {
             self.settle();
@@ -117,7 +119,7 @@ fn a_peer_whose_log_was_cut_comes_back_by_snapshot_and_then_gets_entries() {
     assert_eq!(trio.counters(2).snapshots_installed, 1);
     assert_eq!(trio.nodes[2].disk.staged(), 0, "what was staged is used up");
 
-    // And what was installed survives.
+    // The installed snapshot survives a crash.
     trio.crash(2);
     trio.pass(Duration::from_millis(700));
     trio.assert_same(GROUP);
@@ -146,7 +148,7 @@ fn a_receiver_that_crashes_before_the_install_is_durable_is_where_it_was() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
     let stream = trio.carry(0, Fate::Arrive);
-    // The batch with the install is submitted, and never synced.
+    // Run until the batch with the installation is submitted. It is never synced.
     while trio.nodes[2].disk.queued() == 0 {
         assert!(!stream.is_finished());
         trio.turn(2);
@@ -167,7 +169,7 @@ fn a_receiver_that_crashes_before_the_install_is_durable_is_where_it_was() {
 fn a_snapshot_that_is_no_news_is_declined_before_its_bytes_travel() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
-    // Node 2 loses contact, and the order stands while another one brings it up to date.
+    // Hold the first stream back, while a second request brings node 2 up to date.
     let late = trio.nodes[0].wire.bulks.lock().unwrap().remove(0);
     let order = order_of(&trio);
     trio.nodes[0].worker.shipping.order(order);
@@ -258,7 +260,7 @@ fn frames_that_were_lost_before_they_left_are_sent_again_at_the_next_sign_of_lif
     let mut trio = Trio::led_by_first(1);
     trio.propose(0, GROUP, Tally::add(1));
     trio.turn(0);
-    // The appends to node 2 are dropped by their lane, which says so.
+    // The entries lane drops the appends to node 2, and reports the loss.
     let frames = &trio.nodes[0].wire.frames;
     frames
         .lock()
@@ -267,7 +269,7 @@ fn frames_that_were_lost_before_they_left_are_sent_again_at_the_next_sign_of_lif
     trio.nodes[0].sender.push(Event::Unreachable(NodeId(3)));
     trio.settle();
     assert!(trio.status(2, GROUP).last < trio.status(0, GROUP).last);
-    // A heartbeat later, not an election timeout later.
+    // The follower catches up after one heartbeat interval, without waiting for an election timeout.
     trio.pass(Duration::from_millis(120));
     assert_eq!(trio.status(2, GROUP).last, trio.status(0, GROUP).last);
 }

@@ -1,4 +1,5 @@
-//! Groups that are born by splits: the rules B1 to B5 of `worker::splits`, with crashes around them.
+//! Tests the creation of groups by splits, including crashes before and after a split (rules B1 to B5 of
+//! `worker::splits`).
 
 use super::snapshots::Fate;
 use super::*;
@@ -30,7 +31,7 @@ impl Trio {
         (0..NODES).find(|node| status(node).is_some_and(|status| status.role == RoleKind::Leader))
     }
 
-    /// The child takes writes, everywhere.
+    /// Asserts that the child group accepts a write and that all nodes apply it.
     fn check_child(&mut self, sums: [u64; 2]) {
         let leader = self.leader_of_child().expect("somebody leads the child");
         let number = self.propose(leader, CHILD, Tally::add(1));
@@ -42,7 +43,7 @@ impl Trio {
     }
 }
 
-/// A group with a sum of 40 that node 0 leads.
+/// Creates a group that node 0 leads and whose sum is 40.
 fn rich() -> Trio {
     let mut trio = Trio::led_by_first(1);
     trio.propose(0, GROUP, Tally::add(40));
@@ -83,7 +84,8 @@ fn a_crash_before_the_birth_is_durable_replays_the_split() {
     trio.split(0);
     trio.pass(Duration::from_millis(300));
     for node in 0..NODES {
-        // Whatever was durable: the birth, the commit mark, or the entry alone.
+        // The node must recover whether the child's creation, the commit index or only the split entry was
+        // durable.
         trio.crash(node);
         trio.pass(Duration::from_millis(100));
     }
@@ -91,7 +93,8 @@ fn a_crash_before_the_birth_is_durable_replays_the_split() {
     trio.check_child([20, 20]);
 }
 
-/// The birth is durable, no checkpoint holds the child, and its log has entries: they are applied to what the replay makes.
+/// The child's creation is durable and its log has entries, but no checkpoint contains it. Its entries must
+/// be applied to the state that the parent's replay recreates.
 #[test]
 fn a_restart_keeps_a_child_back_until_its_parent_has_split_again() {
     let mut trio = rich();
@@ -143,7 +146,7 @@ fn a_checkpoint_in_the_turn_of_a_split_holds_both_or_neither() {
     trio.check_child([20, 21]);
 }
 
-/// What says that the parent may go comes in the turn of the split.
+/// The parent's removal arrives in the same turn that applies the split.
 #[test]
 fn a_parent_that_ends_in_the_turn_of_its_split_waits_for_its_child() {
     let mut trio = rich();
@@ -169,9 +172,10 @@ fn a_replica_without_state_is_the_child_when_its_node_splits_and_keeps_its_vote(
     trio.split(0);
     trio.pass(Duration::from_millis(200));
     assert_eq!(trio.leader_of_child(), Some(0));
-    // The child's leader speaks first: node 2 makes a replica of the child before it has split.
+    // The child's leader reaches node 2 first, so node 2 creates a replica of the child before it applies the
+    // split.
     trio.cut_off.clear();
-    trio.grow_on(); // its leader was told that it had no state, and sends one
+    trio.grow_on(); // The leader has learned that the replica has no state, and sends a snapshot.
     trio.check_child([20, 20]);
 }
 
@@ -183,7 +187,8 @@ fn no_child_is_born_where_its_replica_is_installing_its_first_snapshot() {
     trio.deliver(0);
     trio.turn(2);
     trio.nodes[2].disk.sync();
-    // Node 2 has the entry that splits, and does not hear that it is committed. The child's leader speaks to it first.
+    // Node 2 has the split entry, but does not learn that it is committed. The child's leader reaches it
+    // first.
     trio.deaf = Some((2, GROUP));
     trio.pass(Duration::from_millis(100));
     trio.checkpoint(0);
@@ -226,7 +231,7 @@ fn who_is_told_to_go_while_a_child_needs_its_replay_goes_after_the_next_checkpoi
     });
     trio.turn(2);
     assert!(trio.nodes[2].worker.status(GROUP).is_some(), "it is needed");
-    trio.turn(2); // its part of the checkpoint that it wants
+    trio.turn(2); // The worker freezes its part of the checkpoint that it requested.
     trio.nodes[2].disk.commit_checkpoint();
     trio.turn(2);
     assert!(

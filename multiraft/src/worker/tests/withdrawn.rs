@@ -1,8 +1,8 @@
-//! Proposals that their waiter withdraws through `AnswerSink::may_propose`.
+//! Tests proposals that the caller withdraws through `AnswerSink::may_propose`.
 
 use super::*;
 
-/// Allows the proposals with an even number, in one term.
+/// An answer sink that allows only proposals with an even number, and only in one term.
 struct Selective(Arc<Clerk>, Term);
 
 impl AnswerSink for Selective {
