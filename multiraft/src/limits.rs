@@ -13,23 +13,24 @@ pub const READS_BYTES_SOFT: usize = 8 << 20;
 /// The time after which a turn stops serving reads. Each group still serves one read per turn.
 pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 
-/// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups that were not
-/// served go first in that turn.
+/// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups
+/// that were not served go first in that turn.
 pub const APPLY_TIME_SOFT: Duration = Duration::from_millis(10);
 
-/// The number of times a read, or a batch of committed entries, waits for a load from the disk. The next attempt blocks, so
-/// that a cache that is too small cannot starve it.
+/// The number of times a read, or a batch of committed entries, waits for a load from the disk. The next
+/// attempt blocks, so that a cache that is too small cannot starve it.
 pub const LOAD_ROUNDS_MAX: u8 = 6;
 
-/// The most entries that are prepared and applied as one batch. The rows of a longer batch could evict each other from
-/// the state machine's cache before they are used.
+/// The most entries that are prepared and applied as one batch. The rows of a longer batch could evict each
+/// other from the state machine's cache before they are used.
 pub(crate) const BATCH_ENTRIES_MAX: u32 = 512;
 
-/// The limit for a batch falls to this while batches need many rounds of loads. It is not lower, so that a group whose rows
-/// are always evicted still applies this many entries for each [`LOAD_ROUNDS_MAX`] waits.
+/// The limit for a batch falls to this while batches need many rounds of loads. It is not lower, so that a
+/// group whose rows are always evicted still applies this many entries for each [`LOAD_ROUNDS_MAX`] waits.
 pub(crate) const BATCH_ENTRIES_MIN: u32 = 32;
 
-/// A follower whose entries wait for loads takes no more appends while this many bytes are committed and not applied.
+/// A follower whose entries wait for loads takes no more appends while this many bytes are committed and not
+/// applied.
 pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
 
 /// After a group has needed a load, this many of its log writes start their loads before they are committed.

@@ -120,17 +120,18 @@ pub trait StateMachine {
     /// Applies committed entries in order. The worker passes each entry exactly once. Must push exactly one
     /// answer per entry onto `answers`, which is empty for an entry without a command.
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>);
-    /// Starts loading from the disk whatever [`apply`](Self::apply) will read for `entries`. Must not block, and must not
-    /// change the state.
+    /// Starts loading from the disk whatever [`apply`](Self::apply) will read for `entries`. Must not block,
+    /// and must not change the state.
     ///
-    /// The worker calls this before each `apply`. It may also call it for entries that are not committed yet, or that do
-    /// not directly follow the applied state, and then ignores the result.
+    /// The worker calls this before each `apply`. It may also call it for entries that are not committed yet,
+    /// or that do not directly follow the applied state, and then ignores the result.
     ///
     /// # Errors
     ///
-    /// Returns the last load that the entries need. The worker serves other groups until [`loaded`](Self::loaded) reaches
-    /// it, and then calls this again with the same entries. After [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX)
-    /// rounds it applies them one at a time without further loads.
+    /// Returns the last load that the entries need. The worker serves other groups until
+    /// [`loaded`](Self::loaded) reaches it, and then calls this again with the same entries. After
+    /// [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds it applies them one at a time without
+    /// further loads.
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
         let _ = (group, entries);
         Ok(())
@@ -142,17 +143,18 @@ pub trait StateMachine {
     fn split_off(&mut self) -> Vec<SplitChild> {
         Vec::new()
     }
-    /// Returns `true` if applying `command` may split its group. A machine that implements [`split_off`](Self::split_off)
-    /// must implement this, too. Otherwise a change of the membership can remove all voters of a group before they have
-    /// applied a split, and the new group then never elects a leader.
+    /// Returns `true` if applying `command` may split its group. A machine that implements
+    /// [`split_off`](Self::split_off) must implement this, too. Otherwise a change of the membership can
+    /// remove all voters of a group before they have applied a split, and the new group then never elects a
+    /// leader.
     fn may_split(&self, command: &[u8]) -> bool {
         let _ = command;
         false
     }
-    /// Discards the state that the last `apply` made for `child`, a group that [`split_off`](Self::split_off) returned and
-    /// that the worker does not open. That happens if this node's replica of `child` already has a state, is installing a
-    /// snapshot, or was removed. A state that `child` had before the split must stay. Called in the turn of that `apply`,
-    /// before any `freeze`.
+    /// Discards the state that the last `apply` made for `child`, a group that [`split_off`](Self::split_off)
+    /// returned and that the worker does not open. That happens if this node's replica of `child` already has
+    /// a state, is installing a snapshot, or was removed. A state that `child` had before the split must
+    /// stay. Called in the turn of that `apply`, before any `freeze`.
     fn discard_child(&mut self, child: GroupId) {
         let _ = child;
     }
@@ -162,18 +164,19 @@ pub trait StateMachine {
     ///
     /// # Errors
     ///
-    /// Returns the last load that the read needs. The worker tries again when [`loaded`](Self::loaded) reaches it, and
-    /// calls `query` after [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds.
+    /// Returns the last load that the read needs. The worker tries again when [`loaded`](Self::loaded)
+    /// reaches it, and calls `query` after [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds.
     fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
         Ok(self.query(group, query, stamp))
     }
-    /// Answers a read before the `unapplied` entries that it must reflect, if they provably cannot change its answer. The
-    /// answer must be exactly the one that [`query`](Self::query) would give after applying them. Returns `None` if that
-    /// is not certain, and the read then waits for the entries. Must not block, and must not change the state.
+    /// Answers a read before the `unapplied` entries that it must reflect, if they provably cannot change its
+    /// answer. The answer must be exactly the one that [`query`](Self::query) would give after applying them.
+    /// Returns `None` if that is not certain, and the read then waits for the entries. Must not block, and
+    /// must not change the state.
     ///
-    /// The worker calls this only while the group's entries wait for a load, and it may ask again after it has applied some
-    /// of them. Committed entries never change, so the machine may remember what it has learned from them until they are
-    /// applied or a snapshot replaces the state.
+    /// The worker calls this only while the group's entries wait for a load, and it may ask again after it
+    /// has applied some of them. Committed entries never change, so the machine may remember what it has
+    /// learned from them until they are applied or a snapshot replaces the state.
     ///
     /// # Errors
     ///
@@ -216,8 +219,9 @@ pub trait StateMachine {
     fn growth(&self, command: &[u8]) -> u64 {
         command.len() as u64
     }
-    /// Returns `true` if a command whose [`growth`](Self::growth) is 0 may still add a little to the state, as setting a deadline
-    /// does. It is accepted while disk space is short, but refused before it can take the space that deletes need.
+    /// Returns `true` if a command whose [`growth`](Self::growth) is 0 may still add a little to the state,
+    /// as setting a deadline does. It is accepted while disk space is short, but refused before it can take
+    /// the space that deletes need.
     fn may_grow_slightly(&self, command: &[u8]) -> bool {
         let _ = command;
         false
@@ -250,11 +254,12 @@ pub trait StateMachine {
         let _ = group;
         true
     }
-    /// Returns other nodes that may host `group` now. Called every few seconds while the local `replica` has no leader.
+    /// Returns other nodes that may host `group` now. Called every few seconds while the local `replica` has
+    /// no leader.
     ///
-    /// The worker asks these nodes whether `replica` was removed. Without them, a replica that was removed while its node
-    /// was down stays forever if all the members that it knew have left, too. A wrong node costs only a message, because
-    /// only a replica that has applied the removal answers. Must not block.
+    /// The worker asks these nodes whether `replica` was removed. Without them, a replica that was removed
+    /// while its node was down stays forever if all the members that it knew have left, too. A wrong node
+    /// costs only a message, because only a replica that has applied the removal answers. Must not block.
     fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
         let _ = (group, replica);
         Vec::new()

@@ -26,9 +26,10 @@ pub trait RaftNetwork: Send + Sync {
     /// Queues a frame for sending. Drops it if the queue for its node is full or there is no link.
     fn send(&self, outgoing: Outgoing);
 
-    /// Returns how many more bytes of entries should be queued for `to` now, or `None` if the network does not limit
-    /// them. A worker that has used up this room keeps further entries in its logs, and asks again a few milliseconds
-    /// later. It may exceed the room by one append, so the queue's hard limit must be larger.
+    /// Returns how many more bytes of entries should be queued for `to` now, or `None` if the network does
+    /// not limit them. A worker that has used up this room keeps further entries in its logs, and asks again
+    /// a few milliseconds later. It may exceed the room by one append, so the queue's hard limit must be
+    /// larger.
     fn room_for_entries(&self, _to: NodeId) -> Option<usize> {
         None
     }

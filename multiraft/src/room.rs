@@ -170,9 +170,9 @@ impl Allowance {
         Ok(())
     }
 
-    /// Admits a proposal of `bytes` that may add a little to the state, as setting a deadline does. Such proposals must stop
-    /// before they take the space that deletes need. Peers do not report how short of space they are, so only a fixed amount
-    /// is sent to a majority that is short.
+    /// Admits a proposal of `bytes` that may add a little to the state, as setting a deadline does. Such
+    /// proposals must stop before they take the space that deletes need. Peers do not report how short of
+    /// space they are, so only a fixed amount is sent to a majority that is short.
     pub(crate) fn admit_slight_growth(
         &mut self,
         membership: &Membership,

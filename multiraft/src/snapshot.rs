@@ -68,8 +68,8 @@ pub trait SnapshotStaging: Send + Sync {
     /// Returns the reason why the snapshot cannot be accepted now.
     fn stage(&self) -> Result<Box<dyn SnapshotWriter>, String>;
 
-    /// Begins to stage a snapshot that will replace the state of `group`. A store that is short of space can accept it if it is
-    /// smaller than that state. The default calls [`stage`](Self::stage).
+    /// Begins to stage a snapshot that will replace the state of `group`. A store that is short of space can
+    /// accept it if it is smaller than that state. The default calls [`stage`](Self::stage).
     ///
     /// # Errors
     /// Returns the reason why the snapshot cannot be accepted now.

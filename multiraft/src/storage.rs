@@ -288,8 +288,9 @@ pub trait RaftStorage {
     /// [`Split`]). Until a checkpoint removes that dependency, the worker must submit neither an `Install`
     /// nor a `Tombstone` for `group`.
     fn is_settled(&self, group: GroupId) -> bool;
-    /// Returns `true` if [`SnapshotStaging::stage_for`](crate::SnapshotStaging::stage_for) rejects the snapshots that the disk has no
-    /// space for. Replicas that have a state then get snapshots even while space is short, which lets deletes reach them.
+    /// Returns `true` if [`SnapshotStaging::stage_for`](crate::SnapshotStaging::stage_for) rejects the
+    /// snapshots that the disk has no space for. Replicas that have a state then get snapshots even while
+    /// space is short, which lets deletes reach them.
     fn checks_snapshot_space(&self) -> bool {
         false
     }

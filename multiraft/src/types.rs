@@ -68,9 +68,10 @@ pub trait AnswerSink: Send + Sync {
     /// Receives the outcome of the request whose ticket has this `number`.
     fn answer(&self, number: u64, outcome: Outcome);
 
-    /// Returns `true` if the proposal numbered `number` may still be appended to the log. The leader calls this just before it
-    /// appends the proposal in `term`, in the order of the log. If it returns `false`, the proposal has no effect and is answered
-    /// with [`Refusal::Overloaded`]. Use it to withdraw a proposal that has timed out. By default every proposal is appended.
+    /// Returns `true` if the proposal numbered `number` may still be appended to the log. The leader calls
+    /// this just before it appends the proposal in `term`, in the order of the log. If it returns `false`,
+    /// the proposal has no effect and is answered with [`Refusal::Overloaded`]. Use it to withdraw a proposal
+    /// that has timed out. By default every proposal is appended.
     fn may_propose(&self, number: u64, term: Term) -> bool {
         let _ = (number, term);
         true

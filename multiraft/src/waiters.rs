@@ -58,8 +58,8 @@ struct Query {
 }
 
 impl Query {
-    /// Evaluates the read, or returns the load that it must wait for. Returns `None` if it must wait for the `unapplied`
-    /// entries.
+    /// Evaluates the read, or returns the load that it must wait for. Returns `None` if it must wait for the
+    /// `unapplied` entries.
     fn evaluate<M: StateMachine>(
         &mut self,
         group: GroupId,
@@ -115,7 +115,8 @@ struct Granted {
     stamp: Stamp,
     /// The time at which a replica that does not lead refuses these reads if `index` is still not applied.
     until: Instant,
-    /// The applied index at which these reads last failed to overtake entries. They try again when it has advanced.
+    /// The applied index at which these reads last failed to overtake entries. They try again when it has
+    /// advanced.
     held_at: Option<Index>,
     queries: Vec<Query>,
 }

@@ -79,7 +79,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Worker<S, N, M> {
     options: WorkerOptions,
-    /// The options of the most recently started replica. The next replica shares them if its tail limit is equal.
+    /// The options of the most recently started replica. The next replica shares them if its tail limit is
+    /// equal.
     replica_options: Arc<Options>,
     storage: S,
     network: N,

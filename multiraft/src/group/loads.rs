@@ -1,5 +1,5 @@
-//! Tracks the disk loads that a group's committed entries wait for, and sizes the batches in which they are applied.
-//! `worker::applying` describes the whole mechanism.
+//! Tracks the disk loads that a group's committed entries wait for, and sizes the batches in which they are
+//! applied. `worker::applying` describes the whole mechanism.
 
 use crate::limits::{
     BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES, UNAPPLIED_BYTES_MAX,
@@ -34,8 +34,8 @@ impl GroupLoads {
         self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
     }
 
-    /// Returns the entries to try now: those of the batch that was deferred, or else the first ones of `committed`, which is not
-    /// empty.
+    /// Returns the entries to try now: those of the batch that was deferred, or else the first ones of
+    /// `committed`, which is not empty.
     pub(crate) fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
         if committed[0].id.index > self.batch_end {
             self.halvings = match std::mem::take(&mut self.rounds) {

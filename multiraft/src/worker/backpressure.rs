@@ -1,10 +1,10 @@
 //! Flow control for all groups that share the link to a node.
 //!
-//! Each group limits its own appends in flight, but the windows of many groups add up to more than the link's queue
-//! holds. A full queue drops frames, and the appends behind each gap are then sent in vain. So the worker sends only as
-//! many bytes of entries as [`RaftNetwork::room_for_entries`] allows, and hands further appends back to their replicas.
-//! These groups wait in line until the link has room. Groups with small appends go first, so that a group that has
-//! caught up does not wait for those that have not.
+//! Each group limits its own appends in flight, but the windows of many groups add up to more than the link's
+//! queue holds. A full queue drops frames, and the appends behind each gap are then sent in vain. So the
+//! worker sends only as many bytes of entries as [`RaftNetwork::room_for_entries`] allows, and hands further
+//! appends back to their replicas. These groups wait in line until the link has room. Groups with small
+//! appends go first, so that a group that has caught up does not wait for those that have not.
 
 use super::{Worker, touch};
 use crate::limits::{DEFERRED_POLL_INTERVAL, SMALL_APPEND_BYTES_MAX};
@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// The remaining capacity of the link to each node, and the groups that wait for capacity.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
-    /// The bytes that this turn may still send to each node that it has sent entries to. `None` means no limit.
+    /// The bytes that this turn may still send to each node that it has sent entries to. `None` means no
+    /// limit.
     room: Vec<(NodeId, Option<usize>)>,
     /// The queue of deferred appends for each node. Empty queues are removed.
     lines: BTreeMap<NodeId, Line>,

@@ -640,8 +640,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 }
 
-/// Returns the notice with which `replica` asks a node outside its membership whether it was removed (R9). The ID of that
-/// node's replica is not known, and the receiver of an `Ask` ignores it.
+/// Returns the notice with which `replica` asks a node outside its membership whether it was removed (R9).
+/// The ID of that node's replica is not known, and the receiver of an `Ask` ignores it.
 pub(super) fn removal_check(group: GroupId, replica: ReplicaId, last: EntryId) -> Notice {
     Notice {
         group,
