@@ -1,5 +1,6 @@
 # Prometheus, Alertmanager and Grafana for `flotilla dev` on this machine: docker compose -f dashboards/compose.yml up
-# They share the host's network, because nodes serve their metrics on loopback. Looking needs no password, so they listen there, too.
+# The containers use the host's network, because the nodes serve their metrics on loopback. The three services need no
+# password, so they also listen only on loopback.
 name: flotilla-dashboards
 
 services:

@@ -1,4 +1,5 @@
-# Groups Flotilla's alerts, and holds back those that only follow from another. It tells nobody until the receivers are filled in.
+# Groups Flotilla's alerts, and suppresses those that only follow from another alert.
+# No notification is sent until you fill in the receivers.
 route:
   receiver: ticket
   group_by: [job, alertname]

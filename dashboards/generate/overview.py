@@ -30,34 +30,36 @@ STATE, WORDS = q.states([
 ])
 
 state = stat("State", (
-    "The worst that is true now. Degraded: all ranges serve, but a node is down, unseen or unfit, or replicas are missing.",
-    "anything but green.",
-    "*Nodes* and *Alerts* below; `flotilla status`.",
+    "The cluster's worst current condition. Degraded means that all ranges serve, but a node is down, not scraped or unfit "
+    "to lead, or replicas are missing.",
+    "any colour other than green.",
+    "check *Nodes* and *Alerts* below, and run `flotilla status`.",
 ), STATE, words=WORDS)
 nodes_down = stat("Nodes down", (
-    "Nodes that do not answer Prometheus, or that the other nodes cannot reach.",
+    "Nodes that Prometheus cannot scrape, or that the other nodes cannot reach.",
     "above 0.",
-    "*Nodes*; `flotilla node ls`; runbook FlotillaNodeDown.",
+    "check *Nodes*, run `flotilla node ls`, and see the runbook FlotillaNodeDown.",
 ), q.NODES_DOWN, colours=steps("green", red=1))
 not_scraped = stat("Nodes not scraped", (
-    "Nodes of the cluster that are not among the targets of Prometheus.",
-    "above 0: their disks, clocks and requests are missing from all boards and alerts.",
-    "`flotilla node ls`; runbook FlotillaNodeNotScraped.",
+    "Nodes of the cluster that are not Prometheus targets.",
+    "above 0. No dashboard or alert covers the disks, clocks and requests of these nodes.",
+    "run `flotilla node ls`, and see the runbook FlotillaNodeNotScraped.",
 ), q.NOT_SCRAPED, colours=steps("green", orange=1))
 ranges_down = stat("Ranges down", (
-    "Ranges without a leader, or without a majority if those are more. Each range counts once.",
-    "above 0 for more than a moment: their keys can be neither read nor written.",
-    "`flotilla status`; runbook FlotillaRangesDown.",
+    "Ranges that have no leader, have no majority, or stay frozen for a merge. The panel shows the largest of these three "
+    "counts.",
+    "above 0 for more than a moment. Keys in these ranges cannot be read or written.",
+    "run `flotilla status`, and see the runbook FlotillaRangesDown.",
 ), q.RANGES_DOWN, colours=steps("green", red=1))
 ranges_short = stat("Ranges short", (
     "Ranges with fewer live replicas than they should have.",
     "above 0 and not falling.",
-    "the board *Ranges and placement*; runbook FlotillaRangesShort.",
+    "open the dashboard *Ranges and placement*, and see the runbook FlotillaRangesShort.",
 ), q.unhealthy("short"), colours=steps("green", orange=1))
 failed = stat("Requests failing", (
-    "The share of clients' reads or writes, whichever is larger, that were refused or had no answer in time.",
+    "The share of client reads or writes that were refused or timed out, whichever share is larger.",
     "above 1 %.",
-    "*Failed requests, by reason*; runbook FlotillaRequestsFail.",
+    "check *Failed requests, by reason*, and see the runbook FlotillaRequestsFail.",
 ), q.while_answered(q.FAILED_SHARE), "percentunit", steps("green", orange=0.0001, red=0.01))
 
 
@@ -71,10 +73,11 @@ def percent(query, orange, red):
 
 BY_ID = f"max by (instance, node_id) (({q.NODE_STATE}) * on (instance) group_left (node_id) {q.EVER_SEEN})"
 nodes = table("Nodes", (
-    "Every node as it is now, the worst first. Needed by: groups that lose their majority if this node stops. "
-    "Behind: entries that it lacks. Certificate: until its own or the CA's ends.",
-    "a coloured cell. Do not restart a node that is needed by any group.",
-    "a click on the address; `flotilla node stats`, `flotilla node drain ID --dry-run`.",
+    "The current state of every node, the worst first. 'Needed by' counts the Raft groups that would lose their majority if "
+    "the node stopped. 'Behind' is the number of log entries that the node lacks. 'Certificate' is the time until its "
+    "certificate or the CA's expires.",
+    "a coloured cell. Do not restart a node that any group needs.",
+    "click the node's address, or run `flotilla node stats` and `flotilla node drain ID --dry-run`.",
 ), {"node_id": "Node", "instance": "Address"}, {
     # A target that never answered has no id.
     "State": column(f"{BY_ID} or on (instance) ({q.NODE_STATE})", words=q.NODE_WORDS, custom__width=130, custom__align="center"),
@@ -100,9 +103,10 @@ FIRING = 'count by (severity, alertname) (ALERTS{alertname=~"Flotilla.*", alerts
 # An empty table would look the same whether all is well or nobody looks.
 NONE = 'label_replace(0 * max(job:flotilla_targets:count), "alertname", "None fires", "", "")'
 alerts = table("Alerts", (
-    "Alerts of this cluster that fire now, and how many of each. The only panel that needs prometheus/alerts.yml.",
-    "any row but \"None fires\".",
-    "the section of that name in docs/operating/runbooks.md.",
+    "The cluster's alerts that are firing now, with a count for each. This is the only panel that needs "
+    "prometheus/alerts.yml.",
+    "any row other than 'None fires'.",
+    "see the alert's section in docs/operating/runbooks.md.",
 ), {"severity": "Severity", "alertname": "Alert"}, {
     "Count": column(f"{FIRING} or on () {NONE}", custom__width=70),
 }, "Unknown: alerts.yml is not loaded, or nothing is scraped", "Severity", [
@@ -110,23 +114,25 @@ alerts = table("Alerts", (
 ])
 
 requests = graph("Requests", (
-    "Requests of clients, each counted once, at the node that it came to. One that spans ranges counts for each.",
-    "a drop that the clients did not mean. Those that reach no node are not counted anywhere.",
-    "*Nodes*; `flotilla node stats`, `flotilla top`.",
+    "Client requests per second, each counted on the node that received it. A request that spans several ranges counts once "
+    "for each range.",
+    "an unexpected drop. Requests that reach no node are not counted anywhere.",
+    "check *Nodes*, and run `flotilla node stats` and `flotilla top`.",
 ), {"{{op}}": f"sum by (op) ({q.ASKED})"}, "reqps", colours={"read": "blue", "write": "purple"})
 reasons = graph("Failed requests, by reason", (
-    "not_leader, unavailable: no leader took it. overloaded: too much waits. no_space: a full disk. "
-    "unknown: no answer in time, and a write may have taken effect. invalid: it can never be taken.",
+    "Failed client requests per second. `not_leader` and `unavailable` mean that no leader accepted the request. "
+    "`overloaded` means that too many requests are queued, and `no_space` that a disk is full. `unknown` means that the "
+    "request timed out, and a write may have taken effect. `invalid` means that the request can never succeed.",
     "above 0.",
-    "*Refused for want of room* in *Storage and network*; runbook FlotillaRequestsFail.",
+    "check *Refused for want of room* in *Storage and network*, and see the runbook FlotillaRequestsFail.",
 ), {"all": f"sum({q.NOT_OK})", "{{op}}: {{code}}": f"sum by (op, code) ({q.NOT_OK}) > 0"}, "reqps", colours={"all": "text"})
 slow = graph("Slow requests", (
-    "Requests that took longer than the option `log.slow`. A short stall shows here when a p99 hides it.",
-    "above 0 for long, or at regular times.",
-    "`flotilla slow`.",
+    "Requests that took longer than the option `log.slow`. This panel shows short stalls that a p99 hides.",
+    "above 0 for a long time, or at regular intervals.",
+    "run `flotilla slow`.",
 ), {"{{op}}": f"sum by (op) ({q.rate('flotilla_slow_requests_total')})"}, "reqps", colours={"read": "blue", "write": "purple"})
 
-BOARD = board("overview", "Overview", "What is broken, and on which node.", [
+BOARD = board("overview", "Overview", "The cluster's problems and the affected nodes.", [
     (3, (6, state), (3, nodes_down), (4, not_scraped), (4, ranges_down), (3, ranges_short), (4, failed)),
     (7, nodes),
     (7, alerts, requests, reasons, slow),

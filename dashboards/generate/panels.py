@@ -8,7 +8,7 @@ from queries import named, selected
 
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 NODE_BOARD = "/d/flotilla-node?${datasource:queryparam}&${job:queryparam}&${__url_time_range}&var-instance="
-IDLE = "Nothing to measure: no requests, or no node answers"
+IDLE = "Nothing to measure: no requests, or no node responds"
 
 
 def steps(base, **above):
@@ -72,7 +72,7 @@ def stat(title, texts, query, unit="none", colours=PLAIN, words=None):
     return panel("stat", title, texts, {title: query}, defaults, options, instant=True, range=False)
 
 
-def graph(title, texts, queries, unit, limit=None, stacked=False, empty="No node answers", colours=None, signed=False):
+def graph(title, texts, queries, unit, limit=None, stacked=False, empty="No node responds", colours=None, signed=False):
     """`queries`: by legend. `limit`: a red line, seen when the values come near it. `colours`: by legend."""
     custom = {
         "drawStyle": "line",

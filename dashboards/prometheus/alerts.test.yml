@@ -1,6 +1,7 @@
 # promtool test rules dashboards/prometheus/alerts.test.yml
-# A value is a minute. Beside what is broken stands what comes near and must stay quiet: the node b, or the cluster flotilla-2.
-# A look without exp_alerts expects none.
+# Each value in a series covers one minute. The node b and the cluster flotilla-2 usually come close to the alert's condition,
+# and must not fire it.
+# A check without exp_alerts expects that no alert fires.
 rule_files:
   - alerts.yml
 evaluation_interval: 1m
@@ -20,8 +21,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla}
             exp_annotations:
-              summary: "No node of flotilla answers Prometheus"
-              description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+              summary: "Prometheus cannot scrape any node of flotilla"
+              description: "The cluster is down, or Prometheus cannot reach it. No other alert can fire meanwhile."
               runbook_url: docs/operating/runbooks.md#flotillaclusterdown
       - {eval_time: 5m, alertname: FlotillaClusterDown}
 
@@ -37,8 +38,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla}
             exp_annotations:
-              summary: "No node of flotilla answers Prometheus"
-              description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+              summary: "Prometheus cannot scrape any node of flotilla"
+              description: "The cluster is down, or Prometheus cannot reach it. No other alert can fire meanwhile."
               runbook_url: docs/operating/runbooks.md#flotillaclusterdown
 
   - name: no job has flotilla in its name
@@ -51,8 +52,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "No node of any Flotilla cluster answers Prometheus"
-              description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+              summary: "Prometheus cannot scrape any node of any Flotilla cluster"
+              description: "The cluster is down, or Prometheus cannot reach it. No other alert can fire meanwhile."
               runbook_url: docs/operating/runbooks.md#flotillaclusterdown
 
   - name: a node is down, and is told of once; b only restarts
@@ -70,8 +71,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
-              summary: "a does not answer Prometheus"
-              description: "`flotilla status` says whether the other nodes reach it."
+              summary: "Prometheus cannot scrape a"
+              description: "Run `flotilla status` to see whether the other nodes can reach this node."
               runbook_url: docs/operating/runbooks.md#flotillanodedown
       - {eval_time: 5m, alertname: FlotillaNodeDown}
 
@@ -93,8 +94,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, missed_by: nodes, job: flotilla}
             exp_annotations:
-              summary: "Nodes of flotilla miss a node that Prometheus does not find down"
-              description: "It is cut off, or it is down and no target. `flotilla node ls` names it."
+              summary: "Nodes of flotilla cannot reach a node that Prometheus does not report as down"
+              description: "The node is cut off, or it is down and not a Prometheus target. Run `flotilla node ls` to identify it."
               runbook_url: docs/operating/runbooks.md#flotillanodedown
       - {eval_time: 4m, alertname: FlotillaRangesDown}
       - {eval_time: 6m, alertname: FlotillaNodeDown}
@@ -114,8 +115,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
-              summary: "Nodes of flotilla that run, and are no targets of Prometheus: 1"
-              description: "No alert sees their disks, clocks or certificates."
+              summary: "Running nodes of flotilla that are not Prometheus targets: 1"
+              description: "No alert covers the disks, clocks or certificates of these nodes. Add them to the cluster's job."
               runbook_url: docs/operating/runbooks.md#flotillanodenotscraped
       - {eval_time: 13m, alertname: FlotillaNodeNotScraped}
 
@@ -132,7 +133,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla, instance: a, type: readyz, name: data}
             exp_annotations:
               summary: "a fails the check data of /readyz"
-              description: "That page of the node says why."
+              description: "Request that path from the node with ?verbose to see the reason."
               runbook_url: docs/operating/runbooks.md#flotillanodenotready
       - {eval_time: 8m, alertname: FlotillaNodeNotReady}
 
@@ -150,7 +151,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
               summary: "a started 3 times in half an hour"
-              description: "The last lines of its log before each start say why it ended."
+              description: "Read the node's last log lines before each start to see why it exited."
               runbook_url: docs/operating/runbooks.md#flotillarestartsoften
       - {eval_time: 35m, alertname: FlotillaRestartsOften}
 
@@ -172,7 +173,7 @@ tests:
           - exp_labels: {severity: critical, job: flotilla}
             exp_annotations:
               summary: "Ranges of flotilla without a leader or a majority: 4"
-              description: "Their keys can be neither read nor written. `flotilla status` says which nodes they lack."
+              description: "Keys in these ranges cannot be read or written. Run `flotilla status` to see which nodes are missing."
               runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - {eval_time: 4m, alertname: FlotillaRangesDown}
 
@@ -189,7 +190,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
               summary: "The meta group of flotilla has no leader"
-              description: "Nothing is repaired or moved, and no node can join. Other ranges serve without it."
+              description: "No replica is repaired or moved, and no node can join. The other ranges keep serving."
               runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - {eval_time: 4m, alertname: FlotillaRangesDown}
 
@@ -209,8 +210,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla}
             exp_annotations:
-              summary: "Ranges of flotilla that the loss of one more node would stop: 7"
-              description: "Restart nothing. `flotilla status` says which nodes must not stop."
+              summary: "Ranges of flotilla that cannot tolerate another node failure: 7"
+              description: "Do not restart any node. Run `flotilla status` to see which nodes the ranges depend on."
               runbook_url: docs/operating/runbooks.md#flotillamajorityatrisk
       - {eval_time: 30m, alertname: FlotillaRangesShort}
       - eval_time: 31m
@@ -218,8 +219,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
-              summary: "Ranges of flotilla that are short of replicas: 9"
-              description: "`flotilla balance plan` says what keeps them from being repaired."
+              summary: "Ranges of flotilla with too few replicas: 9"
+              description: "Run `flotilla balance plan` to see what blocks the repair."
               runbook_url: docs/operating/runbooks.md#flotillarangesshort
       - {eval_time: 34m, alertname: FlotillaMajorityAtRisk}
       - {eval_time: 34m, alertname: FlotillaRangesShort}
@@ -242,7 +243,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
               summary: "Zones of flotilla whose loss would stop ranges: 1"
-              description: "`flotilla status` names the zones and the ranges."
+              description: "Run `flotilla status` to list the zones and the ranges."
               runbook_url: docs/operating/runbooks.md#flotillazoneatrisk
       - {eval_time: 38m, alertname: FlotillaZoneAtRisk}
 
@@ -262,7 +263,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
               summary: "flotilla is not healthy"
-              description: "The first lines of `flotilla status` say why."
+              description: "Run `flotilla status`. Its first lines list the problems."
               runbook_url: docs/operating/runbooks.md#flotillanothealthy
       - eval_time: 18m
         alertname: FlotillaRangesDown
@@ -270,7 +271,7 @@ tests:
           - exp_labels: {severity: critical, job: flotilla-2, state: frozen}
             exp_annotations:
               summary: "Ranges of flotilla-2 that stay frozen for a merge: 1"
-              description: "Their keys can be neither read nor written. `flotilla status` names them."
+              description: "Keys in these ranges cannot be read or written. Run `flotilla status` to list the ranges."
               runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - eval_time: 18m
         alertname: FlotillaClockWrong
@@ -278,7 +279,7 @@ tests:
           - exp_labels: {severity: critical, job: flotilla-2, state: wrong_clock}
             exp_annotations:
               summary: "Ranges of flotilla-2 whose own clock is wrong: 2"
-              description: "Their keys expire at the wrong time. `flotilla status` names them."
+              description: "Keys in these ranges expire at the wrong time. Run `flotilla status` to list the ranges."
               runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - {eval_time: 23m, alertname: FlotillaNotHealthy}
 
@@ -300,7 +301,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla}
             exp_annotations:
               summary: "Leaders of flotilla keep changing: 50 elections in five minutes"
-              description: "Requests wait during each. Look for a bad link, a slow disk, or too little CPU."
+              description: "Requests wait during each election. Look for a bad link, a slow disk or a node that is short of CPU."
               runbook_url: docs/operating/runbooks.md#flotillaelectionsdonotend
       - {eval_time: 32m, alertname: FlotillaElectionsDoNotEnd}
 
@@ -323,8 +324,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla, op: write}
             exp_annotations:
-              summary: "10% of writes to flotilla are refused or not answered"
-              description: "`flotilla node stats` has the reasons."
+              summary: "10% of writes to flotilla are refused or time out"
+              description: "Run `flotilla node stats` to see the reasons."
               runbook_url: docs/operating/runbooks.md#flotillarequestsfail
       - {eval_time: 12m, alertname: FlotillaRequestsFail}
 
@@ -347,8 +348,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a, op: write}
             exp_annotations:
-              summary: "One in a hundred writes at a takes 815.1ms or more"
-              description: "`flotilla slow` says where the time goes."
+              summary: "The p99 latency of writes on a is 815.1ms"
+              description: "Run `flotilla slow` to see which stage takes the time."
               runbook_url: docs/operating/runbooks.md#flotillarequestsslow
       - {eval_time: 24m, alertname: FlotillaRequestsSlow}
 
@@ -373,13 +374,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
-              summary: "The disk of a is slow to write the log, or hangs"
-              description: "`flotilla node stats` shows it beside the others."
+              summary: "Log writes on a are slow, or its disk hangs"
+              description: "Run `flotilla node stats` to compare this node with the others."
               runbook_url: docs/operating/runbooks.md#flotillalogwritesslow
           - exp_labels: {severity: warning, job: flotilla, instance: c}
             exp_annotations:
-              summary: "The disk of c is slow to write the log, or hangs"
-              description: "`flotilla node stats` shows it beside the others."
+              summary: "Log writes on c are slow, or its disk hangs"
+              description: "Run `flotilla node stats` to compare this node with the others."
               runbook_url: docs/operating/runbooks.md#flotillalogwritesslow
       - {eval_time: 24m, alertname: FlotillaLogWritesSlow}
 
@@ -397,13 +398,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
-              summary: "The checkpoints of a fall behind the writes"
-              description: "Its log or its memtables are full, and writes wait or are refused."
+              summary: "Checkpoints on a cannot keep up with the writes"
+              description: "The node's log or memtables are full, so writes wait or are refused."
               runbook_url: docs/operating/runbooks.md#flotillacheckpointsbehind
           - exp_labels: {severity: warning, job: flotilla, instance: c}
             exp_annotations:
-              summary: "The checkpoints of c fall behind the writes"
-              description: "Its log or its memtables are full, and writes wait or are refused."
+              summary: "Checkpoints on c cannot keep up with the writes"
+              description: "The node's log or memtables are full, so writes wait or are refused."
               runbook_url: docs/operating/runbooks.md#flotillacheckpointsbehind
       - {eval_time: 20m, alertname: FlotillaCheckpointsBehind}
 
@@ -421,7 +422,7 @@ tests:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
               summary: "a has been delaying writes for 15 minutes"
-              description: "Its checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
+              description: "The node's checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
               runbook_url: docs/operating/runbooks.md#flotillawritesthrottled
       - {eval_time: 30m, alertname: FlotillaWritesThrottled}
 
@@ -449,12 +450,12 @@ tests:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
               summary: "The disk of a is nearly full, or will be within six hours"
-              description: "Then its state may not grow. `flotilla node stats` shows what is free."
+              description: "A node with a full disk refuses writes that add data. Run `flotilla node stats` to see how much space is left."
               runbook_url: docs/operating/runbooks.md#flotilladiskfillsup
           - exp_labels: {severity: warning, job: flotilla, instance: c}
             exp_annotations:
               summary: "The disk of c is nearly full, or will be within six hours"
-              description: "Then its state may not grow. `flotilla node stats` shows what is free."
+              description: "A node with a full disk refuses writes that add data. Run `flotilla node stats` to see how much space is left."
               runbook_url: docs/operating/runbooks.md#flotilladiskfillsup
       - {eval_time: 30m, alertname: FlotillaDiskFillsUp}
 
@@ -471,7 +472,7 @@ tests:
           - exp_labels: {severity: critical, job: flotilla, instance: a}
             exp_annotations:
               summary: "The disk of a is full"
-              description: "Its state may not grow. Restart no other node: writes need them all."
+              description: "The node has no space for more data. Do not restart another node, because writes need all the others."
               runbook_url: docs/operating/runbooks.md#flotilladiskfull
       - {eval_time: 7m, alertname: FlotillaDiskFull}
 
@@ -488,13 +489,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla, instance: a}
             exp_annotations:
-              summary: "The scrubber of a found damage"
-              description: "The node's log says what and where. If the node ended with code 71, do not start it again."
+              summary: "The scrubber found corrupt data on a"
+              description: "The node's log locates the damage. If the node exited with code 71, do not start it again."
               runbook_url: docs/operating/runbooks.md#flotilladiskdamaged
           - exp_labels: {severity: critical, job: flotilla, instance: c}
             exp_annotations:
-              summary: "The scrubber of c found damage"
-              description: "The node's log says what and where. If the node ended with code 71, do not start it again."
+              summary: "The scrubber found corrupt data on c"
+              description: "The node's log locates the damage. If the node exited with code 71, do not start it again."
               runbook_url: docs/operating/runbooks.md#flotilladiskdamaged
       - {eval_time: 70m, alertname: FlotillaDiskDamaged}
 
@@ -510,8 +511,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla, instance: a}
             exp_annotations:
-              summary: "Barred replicas on a: 1. Their state differed from that of most others, and they serve nothing"
-              description: "`flotilla range check` names them."
+              summary: "Barred (quarantined) replicas on a: 1"
+              description: "These replicas differ from the majority of their range, and serve no requests. Run `flotilla range check` to list them."
               runbook_url: docs/operating/runbooks.md#flotillareplicabarred
       - {eval_time: 4m, alertname: FlotillaReplicaBarred}
 
@@ -527,8 +528,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla, instance: a, verdict: unclear}
             exp_annotations:
-              summary: "Replicas of a range with one on a differ, and nobody knows which one is right"
-              description: "`flotilla range check` names the range."
+              summary: "An audit on a found that a range's replicas differ, and no state has a majority"
+              description: "Run `flotilla range check` to identify the range."
               runbook_url: docs/operating/runbooks.md#flotillareplicasdiffer
       - {eval_time: 70m, alertname: FlotillaReplicasDiffer}
 
@@ -548,21 +549,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
-              summary: "The wall clock of a is far from those of most other nodes, which lead in its place"
-              description: "`flotilla status` shows by how much."
+              summary: "a has given up leadership, because its wall clock is far from those of most other nodes"
+              description: "Run `flotilla status` to see how far the clock is off."
               runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - eval_time: 13m
         alertname: FlotillaClockWrong
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a}
             exp_annotations:
-              summary: "The wall clock of a is far from those of most other nodes, which lead in its place"
-              description: "`flotilla status` shows by how much."
+              summary: "a has given up leadership, because its wall clock is far from those of most other nodes"
+              description: "Run `flotilla status` to see how far the clock is off."
               runbook_url: docs/operating/runbooks.md#flotillaclockwrong
           - exp_labels: {severity: warning, verdict: drifts, job: flotilla, instance: c}
             exp_annotations:
-              summary: "The wall clock of c is 4s from the middle one"
-              description: "`flotilla node stats` shows all clocks."
+              summary: "The wall clock of c differs from the median clock by 4s"
+              description: "Run `flotilla node stats` to compare the clocks of all nodes."
               runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - {eval_time: 14m, alertname: FlotillaClockWrong}
 
@@ -578,20 +579,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a, certificate: node}
             exp_annotations:
-              summary: "The node certificate of a has less than 30 days left"
-              description: "After its end the node is refused when it dials."
+              summary: "The node certificate of a expires in less than 30 days"
+              description: "After the certificate expires, the node cannot open connections to other nodes."
               runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - eval_time: 2m
         alertname: FlotillaCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: flotilla, instance: a, certificate: node}
             exp_annotations:
-              summary: "The node certificate of a has less than 30 days left"
-              description: "After its end the node is refused when it dials."
+              summary: "The node certificate of a expires in less than 30 days"
+              description: "After the certificate expires, the node cannot open connections to other nodes."
               runbook_url: docs/operating/runbooks.md#flotillacertificateends
           - exp_labels: {severity: critical, job: flotilla, instance: a, certificate: node}
             exp_annotations:
-              summary: "The node certificate of a has less than 7 days left"
-              description: "After its end the node is refused when it dials."
+              summary: "The node certificate of a expires in less than 7 days"
+              description: "After the certificate expires, the node cannot open connections to other nodes."
               runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - {eval_time: 3m, alertname: FlotillaCertificateEnds}

@@ -1,8 +1,8 @@
-# Recording rules and alerts. One job is one cluster, and its name has "flotilla" in it.
-# critical: clients suffer or data is in danger, wake somebody. warning: can wait for the morning.
+# Recording rules and alerts for Flotilla. Each cluster is one job, whose name must contain "flotilla".
+# A critical alert means that clients are affected or data is at risk, and should page. A warning can wait until morning.
 # Each alert has a runbook in docs/operating/runbooks.md, and a test in alerts.test.yml.
 #
-# One file and one group: an alert whose recording rule is not loaded would never fire, and nobody would notice.
+# All rules are in one file and one group, because an alert whose recording rule is not loaded would silently never fire.
 groups:
   - name: flotilla
     rules:
@@ -10,7 +10,8 @@ groups:
         expr: count by (job) (up{job=~".*flotilla.*"})
       - record: job:flotilla_targets:down
         expr: sum by (job) (1 - up{job=~".*flotilla.*"})
-      # Each node tells of the whole cluster. One that is cut off finds everything broken: those count that reach the most.
+      # Each node reports on the whole cluster. A node that is cut off reports every range as broken, so only the nodes
+      # that reach the most other nodes count.
       - record: job_state:flotilla_ranges_unhealthy:max
         expr: |
           max by (job, state) (
@@ -30,14 +31,14 @@ groups:
         expr: histogram_quantile(0.99, rate(flotilla_request_duration_seconds_bucket[5m]))
       - record: instance:flotilla_storage_commit_duration_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(flotilla_storage_commit_duration_seconds_bucket[5m]))
-      # What may still be taken before growth is refused.
+      # The disk space that is left before the node refuses writes that add data.
       - record: instance:flotilla_storage_room_bytes:sum
         expr: flotilla_storage_free_bytes - flotilla_storage_needed_bytes
 
       # Nodes
 
       - alert: FlotillaClusterDown
-        # Where targets are discovered, those that die leave the list.
+        # With service discovery, dead nodes disappear from the targets, so a job that has vanished counts too.
         expr: |
           job:flotilla_targets:down == job:flotilla_targets:count
           or (max_over_time(job:flotilla_targets:count[1h]) unless job:flotilla_targets:count)
@@ -46,8 +47,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'No node of {{ or $labels.job "any Flotilla cluster" }} answers Prometheus'
-          description: "The cluster is down, or Prometheus does not see it. No other alert can fire."
+          summary: 'Prometheus cannot scrape any node of {{ or $labels.job "any Flotilla cluster" }}'
+          description: "The cluster is down, or Prometheus cannot reach it. No other alert can fire meanwhile."
           runbook_url: docs/operating/runbooks.md#flotillaclusterdown
       - alert: FlotillaNodeDown
         expr: up{job=~".*flotilla.*"} == 0
@@ -55,8 +56,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
-          description: "`flotilla status` says whether the other nodes reach it."
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          description: "Run `flotilla status` to see whether the other nodes can reach this node."
           runbook_url: docs/operating/runbooks.md#flotillanodedown
       - alert: FlotillaNodeDown
         expr: max by (job) (flotilla_nodes{state="unreachable"}) > job:flotilla_targets:down
@@ -65,8 +66,8 @@ groups:
           severity: warning
           missed_by: nodes
         annotations:
-          summary: "Nodes of {{ $labels.job }} miss a node that Prometheus does not find down"
-          description: "It is cut off, or it is down and no target. `flotilla node ls` names it."
+          summary: "Nodes of {{ $labels.job }} cannot reach a node that Prometheus does not report as down"
+          description: "The node is cut off, or it is down and not a Prometheus target. Run `flotilla node ls` to identify it."
           runbook_url: docs/operating/runbooks.md#flotillanodedown
       - alert: FlotillaNodeNotScraped
         expr: max by (job) (flotilla_nodes{state="live"}) - job:flotilla_targets:count > 0
@@ -74,8 +75,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nodes of {{ $labels.job }} that run, and are no targets of Prometheus: {{ $value }}"
-          description: "No alert sees their disks, clocks or certificates."
+          summary: "Running nodes of {{ $labels.job }} that are not Prometheus targets: {{ $value }}"
+          description: "No alert covers the disks, clocks or certificates of these nodes. Add them to the cluster's job."
           runbook_url: docs/operating/runbooks.md#flotillanodenotscraped
       - alert: FlotillaNodeNotReady
         expr: flotilla_healthcheck == 0
@@ -84,7 +85,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} fails the check {{ $labels.name }} of /{{ $labels.type }}"
-          description: "That page of the node says why."
+          description: "Request that path from the node with ?verbose to see the reason."
           runbook_url: docs/operating/runbooks.md#flotillanodenotready
       - alert: FlotillaRestartsOften
         expr: changes(process_start_time_seconds{job=~".*flotilla.*"}[30m]) >= 3
@@ -92,7 +93,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} started {{ $value }} times in half an hour"
-          description: "The last lines of its log before each start say why it ended."
+          description: "Read the node's last log lines before each start to see why it exited."
           runbook_url: docs/operating/runbooks.md#flotillarestartsoften
 
       # Ranges
@@ -104,7 +105,7 @@ groups:
           severity: critical
         annotations:
           summary: "Ranges of {{ $labels.job }} without a leader or a majority: {{ $value }}"
-          description: "Their keys can be neither read nor written. `flotilla status` says which nodes they lack."
+          description: "Keys in these ranges cannot be read or written. Run `flotilla status` to see which nodes are missing."
           runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - alert: FlotillaRangesDown
         expr: max by (job) (job_state:flotilla_ranges_unhealthy:max{state="frozen"}) > 0
@@ -114,7 +115,7 @@ groups:
           state: frozen
         annotations:
           summary: "Ranges of {{ $labels.job }} that stay frozen for a merge: {{ $value }}"
-          description: "Their keys can be neither read nor written. `flotilla status` names them."
+          description: "Keys in these ranges cannot be read or written. Run `flotilla status` to list the ranges."
           runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - alert: FlotillaRangesDown
         expr: max by (job) (flotilla_meta_has_leader) == 0
@@ -123,10 +124,11 @@ groups:
           severity: warning
         annotations:
           summary: "The meta group of {{ $labels.job }} has no leader"
-          description: "Nothing is repaired or moved, and no node can join. Other ranges serve without it."
+          description: "No replica is repaired or moved, and no node can join. The other ranges keep serving."
           runbook_url: docs/operating/runbooks.md#flotillarangesdown
       - alert: FlotillaMajorityAtRisk
-        # Without "short" it would fire for ever with one replica, or two nodes. By 15m a lost node's replicas are being replaced.
+        # Without the condition on "short", this would always fire with one replica or two nodes. The delay of 15 minutes
+        # gives the cluster time to replace a lost node's replicas.
         expr: |
           max by (job) (job_state:flotilla_ranges_unhealthy:max{state="at_risk"}) > 0
           and on (job) job_state:flotilla_ranges_unhealthy:max{state="short"} > 0
@@ -134,8 +136,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Ranges of {{ $labels.job }} that the loss of one more node would stop: {{ $value }}"
-          description: "Restart nothing. `flotilla status` says which nodes must not stop."
+          summary: "Ranges of {{ $labels.job }} that cannot tolerate another node failure: {{ $value }}"
+          description: "Do not restart any node. Run `flotilla status` to see which nodes the ranges depend on."
           runbook_url: docs/operating/runbooks.md#flotillamajorityatrisk
       - alert: FlotillaRangesShort
         expr: max by (job) (job_state:flotilla_ranges_unhealthy:max{state="short"}) > 0
@@ -143,8 +145,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Ranges of {{ $labels.job }} that are short of replicas: {{ $value }}"
-          description: "`flotilla balance plan` says what keeps them from being repaired."
+          summary: "Ranges of {{ $labels.job }} with too few replicas: {{ $value }}"
+          description: "Run `flotilla balance plan` to see what blocks the repair."
           runbook_url: docs/operating/runbooks.md#flotillarangesshort
       - alert: FlotillaZoneAtRisk
         # A cluster in a single zone is not meant to survive its loss. While ranges are short or a node is drained, no zone can be spared.
@@ -158,7 +160,7 @@ groups:
           severity: warning
         annotations:
           summary: "Zones of {{ $labels.job }} whose loss would stop ranges: {{ $value }}"
-          description: "`flotilla status` names the zones and the ranges."
+          description: "Run `flotilla status` to list the zones and the ranges."
           runbook_url: docs/operating/runbooks.md#flotillazoneatrisk
       - alert: FlotillaNotHealthy
         # This covers the problems that have no alert of their own, so it is quiet while an alert for nodes, ranges or a full disk is active.
@@ -170,10 +172,11 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} is not healthy"
-          description: "The first lines of `flotilla status` say why."
+          description: "Run `flotilla status`. Its first lines list the problems."
           runbook_url: docs/operating/runbooks.md#flotillanothealthy
       - alert: FlotillaElectionsDoNotEnd
-        # As many as there are ranges, again and again. Handovers are planned work and do not count; older nodes do not export them.
+        # Fires if there are persistently more elections than ranges. Leadership transfers are planned, so they are subtracted.
+        # Older nodes do not export them, which is why the second term exists.
         expr: |
           sum by (job) (
             increase(flotilla_raft_elections_won_total[5m]) - increase(flotilla_raft_handovers_total[5m])
@@ -184,20 +187,20 @@ groups:
           severity: warning
         annotations:
           summary: 'Leaders of {{ $labels.job }} keep changing: {{ printf "%.0f" $value }} elections in five minutes'
-          description: "Requests wait during each. Look for a bad link, a slow disk, or too little CPU."
+          description: "Requests wait during each election. Look for a bad link, a slow disk or a node that is short of CPU."
           runbook_url: docs/operating/runbooks.md#flotillaelectionsdonotend
 
       # Requests
 
       - alert: FlotillaRequestsFail
-        # Longer than the window of the rate, so that one bad moment wakes nobody.
+        # The delay is longer than the rate's window, so that a single spike does not page.
         expr: job_op:flotilla_requests_failed:ratio_rate2m > 0.01
         for: 3m
         labels:
           severity: critical
         annotations:
-          summary: "{{ humanizePercentage $value }} of {{ $labels.op }}s to {{ $labels.job }} are refused or not answered"
-          description: "`flotilla node stats` has the reasons."
+          summary: "{{ humanizePercentage $value }} of {{ $labels.op }}s to {{ $labels.job }} are refused or time out"
+          description: "Run `flotilla node stats` to see the reasons."
           runbook_url: docs/operating/runbooks.md#flotillarequestsfail
       - alert: FlotillaRequestsSlow
         expr: instance_op:flotilla_request_duration_seconds:p99_rate5m > 0.5
@@ -205,8 +208,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "One in a hundred {{ $labels.op }}s at {{ $labels.instance }} takes {{ humanizeDuration $value }} or more"
-          description: "`flotilla slow` says where the time goes."
+          summary: "The p99 latency of {{ $labels.op }}s on {{ $labels.instance }} is {{ humanizeDuration $value }}"
+          description: "Run `flotilla slow` to see which stage takes the time."
           runbook_url: docs/operating/runbooks.md#flotillarequestsslow
 
       # Disks
@@ -219,11 +222,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is slow to write the log, or hangs"
-          description: "`flotilla node stats` shows it beside the others."
+          summary: "Log writes on {{ $labels.instance }} are slow, or its disk hangs"
+          description: "Run `flotilla node stats` to compare this node with the others."
           runbook_url: docs/operating/runbooks.md#flotillalogwritesslow
       - alert: FlotillaCheckpointsBehind
-        # It comes and goes with each checkpoint, so both look back.
+        # The condition comes and goes with each checkpoint, so both terms cover the last five minutes.
         expr: |
           max without (what, reason) (
             rate(flotilla_storage_refusals_total{reason=~"log|memory|full"}[5m])
@@ -233,8 +236,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The checkpoints of {{ $labels.instance }} fall behind the writes"
-          description: "Its log or its memtables are full, and writes wait or are refused."
+          summary: "Checkpoints on {{ $labels.instance }} cannot keep up with the writes"
+          description: "The node's log or memtables are full, so writes wait or are refused."
           runbook_url: docs/operating/runbooks.md#flotillacheckpointsbehind
       - alert: FlotillaWritesThrottled
         # Throttling is how a node absorbs a burst, so only a lasting one is reported.
@@ -244,10 +247,10 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has been delaying writes for 15 minutes"
-          description: "Its checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
+          description: "The node's checkpoints or merges cannot keep up, so it delays log writes for more than a quarter of the time."
           runbook_url: docs/operating/runbooks.md#flotillawritesthrottled
       - alert: FlotillaDiskFillsUp
-        # A load of data into a disk that is half empty is no news yet.
+        # The prediction is ignored while half of the disk is free, so that a bulk import does not fire the alert.
         expr: |
           instance:flotilla_storage_room_bytes:sum / (flotilla_storage_disk_bytes > 0) < 0.1
           or (
@@ -259,17 +262,17 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full, or will be within six hours"
-          description: "Then its state may not grow. `flotilla node stats` shows what is free."
+          description: "A node with a full disk refuses writes that add data. Run `flotilla node stats` to see how much space is left."
           runbook_url: docs/operating/runbooks.md#flotilladiskfillsup
       - alert: FlotillaDiskFull
-        # Around the limit it comes and goes with each checkpoint.
+        # Near the limit, the shortage comes and goes with each checkpoint, so the query covers the last minute.
         expr: max_over_time(flotilla_storage_space_shortage[1m]) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} is full"
-          description: "Its state may not grow. Restart no other node: writes need them all."
+          description: "The node has no space for more data. Do not restart another node, because writes need all the others."
           runbook_url: docs/operating/runbooks.md#flotilladiskfull
       - alert: FlotillaDiskDamaged
         # The scrubber may find something before the first scrape, and then there is no increase.
@@ -279,27 +282,27 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The scrubber of {{ $labels.instance }} found damage"
-          description: "The node's log says what and where. If the node ended with code 71, do not start it again."
+          summary: "The scrubber found corrupt data on {{ $labels.instance }}"
+          description: "The node's log locates the damage. If the node exited with code 71, do not start it again."
           runbook_url: docs/operating/runbooks.md#flotilladiskdamaged
 
-      # What must never be
+      # Data integrity
 
       - alert: FlotillaReplicaBarred
         expr: flotilla_replicas_barred > 0
         labels:
           severity: critical
         annotations:
-          summary: "Barred replicas on {{ $labels.instance }}: {{ $value }}. Their state differed from that of most others, and they serve nothing"
-          description: "`flotilla range check` names them."
+          summary: "Barred (quarantined) replicas on {{ $labels.instance }}: {{ $value }}"
+          description: "These replicas differ from the majority of their range, and serve no requests. Run `flotilla range check` to list them."
           runbook_url: docs/operating/runbooks.md#flotillareplicabarred
       - alert: FlotillaReplicasDiffer
         expr: increase(flotilla_audits_total{verdict="unclear"}[1h]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Replicas of a range with one on {{ $labels.instance }} differ, and nobody knows which one is right"
-          description: "`flotilla range check` names the range."
+          summary: "An audit on {{ $labels.instance }} found that a range's replicas differ, and no state has a majority"
+          description: "Run `flotilla range check` to identify the range."
           runbook_url: docs/operating/runbooks.md#flotillareplicasdiffer
 
       # Time
@@ -309,19 +312,19 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The wall clock of {{ $labels.instance }} is far from those of most other nodes, which lead in its place"
-          description: "`flotilla status` shows by how much."
+          summary: "{{ $labels.instance }} has given up leadership, because its wall clock is far from those of most other nodes"
+          description: "Run `flotilla status` to see how far the clock is off."
           runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - alert: FlotillaClockWrong
-        # Where no majority of clocks agrees, no node calls its own wrong.
+        # If no majority of the clocks agrees, no node reports its own clock as wrong, so this rule checks the offset.
         expr: abs(flotilla_clock_ahead_seconds) > 2 unless flotilla_clock_wrong > 0
         for: 10m
         labels:
           severity: warning
           verdict: drifts
         annotations:
-          summary: "The wall clock of {{ $labels.instance }} is {{ humanizeDuration $value }} from the middle one"
-          description: "`flotilla node stats` shows all clocks."
+          summary: "The wall clock of {{ $labels.instance }} differs from the median clock by {{ humanizeDuration $value }}"
+          description: "Run `flotilla node stats` to compare the clocks of all nodes."
           runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - alert: FlotillaClockWrong
         expr: max by (job) (job_state:flotilla_ranges_unhealthy:max{state="wrong_clock"}) > 0
@@ -331,21 +334,21 @@ groups:
           state: wrong_clock
         annotations:
           summary: "Ranges of {{ $labels.job }} whose own clock is wrong: {{ $value }}"
-          description: "Their keys expire at the wrong time. `flotilla status` names them."
+          description: "Keys in these ranges expire at the wrong time. Run `flotilla status` to list the ranges."
           runbook_url: docs/operating/runbooks.md#flotillaclockwrong
       - alert: FlotillaCertificateEnds
         expr: flotilla_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels:
           severity: warning
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 30 days left"
-          description: "After its end the node is refused when it dials."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in less than 30 days"
+          description: "After the certificate expires, the node cannot open connections to other nodes."
           runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - alert: FlotillaCertificateEnds
         expr: flotilla_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         labels:
           severity: critical
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 7 days left"
-          description: "After its end the node is refused when it dials."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in less than 7 days"
+          description: "After the certificate expires, the node cannot open connections to other nodes."
           runbook_url: docs/operating/runbooks.md#flotillacertificateends

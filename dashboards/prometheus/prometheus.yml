@@ -13,7 +13,7 @@ alerting:
         - targets: ["127.0.0.1:9093"]
 
 scrape_configs:
-  # One job for each cluster. Boards and alerts know it by "flotilla" in its name.
+  # Use one job for each cluster. The dashboards and alerts select jobs whose name contains "flotilla".
   - job_name: flotilla
     static_configs:
       - targets: ["127.0.0.1:7401", "127.0.0.1:7411", "127.0.0.1:7421"]
