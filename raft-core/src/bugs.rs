@@ -1,10 +1,13 @@
-//! Known bugs, most of them of other Raft systems, each re-created as one line behind a switch. The tests turn the switches on
-//! one at a time and must notice each bug (`tests/ledger.rs`; the simulator of whole clusters uses some, too). Without the
-//! feature `testing` no switch is ever on, and the lines compile to nothing.
+//! Known bugs that tests can inject, most of them taken from other Raft implementations.
+//!
+//! Each bug is recreated by one line behind a switch. `tests/ledger.rs` turns the switches on one at a time,
+//! and checks that the tests detect each bug. The cluster simulator uses some of them too. Without the
+//! feature `testing`, all switches are off and the lines compile to nothing.
 
-/// One of them. `tests/ledger.rs` says which script notices it.
+/// A known bug that a test can inject. `tests/ledger.rs` lists the script that detects each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// What each does is told where it is asked for, in one line. Without `testing`, nobody outside reaches them.
+// Each variant is defined by the line that checks for it. The type is only exported with the feature
+// `testing`.
 #[allow(missing_docs, unreachable_pub)]
 pub enum Bug {
     VotesTwice,
@@ -58,10 +61,10 @@ pub enum Bug {
 
 /// More known bugs. [`Bug`] cannot gain a variant, because programs may match it exhaustively.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(unreachable_pub)] // It is exported only with the feature `testing`.
+#[allow(unreachable_pub)] // The type is only exported with the feature `testing`.
 #[non_exhaustive]
 pub enum ExtraBug {
-    /// A timeout resends the entries in flight, instead of asking whether they were lost.
+    /// A timeout resends the entries in flight, instead of checking whether they were lost.
     TimeoutResendsEntries,
 }
 
@@ -90,12 +93,16 @@ mod seeded {
         static EXTRA_ON: Cell<Option<ExtraBug>> = const { Cell::new(None) };
     }
 
-    /// Returns `true` while this thread runs with that bug.
+    /// Returns `true` if `bug` is switched on for this thread.
     pub(crate) fn is_extra_on(bug: ExtraBug) -> bool {
         EXTRA_ON.get() == Some(bug)
     }
 
-    /// Runs `test` on this thread with the bug switched on. Returns its result, or its panic.
+    /// Runs `test` on this thread with `bug` switched on, and returns its result.
+    ///
+    /// # Errors
+    ///
+    /// Returns the panic payload if `test` panics.
     pub fn with_extra<T>(bug: ExtraBug, test: impl FnOnce() -> T) -> std::thread::Result<T> {
         EXTRA_ON.set(Some(bug));
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(test));
@@ -103,12 +110,16 @@ mod seeded {
         result
     }
 
-    /// True while this thread runs with that bug.
+    /// Returns `true` if `bug` is switched on for this thread.
     pub(crate) fn is_on(bug: Bug) -> bool {
         ON.get() == Some(bug)
     }
 
-    /// Runs `test` with the bug, on this thread; what it panics with is its answer.
+    /// Runs `test` on this thread with `bug` switched on, and returns its result.
+    ///
+    /// # Errors
+    ///
+    /// Returns the panic payload if `test` panics.
     pub fn with<T>(bug: Bug, test: impl FnOnce() -> T) -> std::thread::Result<T> {
         ON.set(Some(bug));
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(test));

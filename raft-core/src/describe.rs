@@ -1,5 +1,7 @@
-//! The one stable text form of every type: scripts, panics and logs use it, so a change here is a change of
-//! every transcript. Ids are printed by `types.rs`: `r1`, `42@3`.
+//! The text form of this crate's types.
+//!
+//! Scripts, panics and logs use it, so any change here changes the expected transcripts of the scripts.
+//! `types.rs` formats IDs, such as `r1` and `42@3`.
 
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::ready::{
@@ -9,7 +11,7 @@ use crate::ready::{
 use crate::types::{Entry, HardState, Index, Membership, Payload, ReplicaId};
 use std::fmt::{Display, Formatter, Result};
 
-/// Items between brackets, separated by commas.
+/// Formats items as a comma-separated list in brackets.
 struct List<I>(I);
 
 impl<T: Display, I: Iterator<Item = T> + Clone> Display for List<I> {
@@ -23,7 +25,7 @@ impl<T: Display, I: Iterator<Item = T> + Clone> Display for List<I> {
     }
 }
 
-/// ` name=index`, unless it is 0.
+/// Formats an index as ` name=index`, or as nothing if it is 0.
 struct Mark(&'static str, Index);
 
 impl Display for Mark {
@@ -35,7 +37,7 @@ impl Display for Mark {
     }
 }
 
-/// `none` or the replica.
+/// Formats a replica ID, or `none` if there is none.
 struct Maybe(Option<ReplicaId>);
 
 impl Display for Maybe {
@@ -277,7 +279,7 @@ impl Display for RoleKind {
     }
 }
 
-/// Marks that say nothing (0, or equal to what is printed before) are left out.
+/// Omits the indexes that are 0, and the durable index if it equals the last one.
 impl Display for Status {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let HardState { term, vote } = self.hard_state;

@@ -1,9 +1,9 @@
-//! Votes, promises of votes, and who supports whom: pre-vote, vote, stickiness, check-quorum, leadership
-//! transfer.
+//! Leader election: pre-vote, voting, leader stickiness, check-quorum and leadership transfer.
 //!
-//! A replica that hears its leader supports nobody else (thesis §4.2.3), so a replica that was cut off cannot
-//! disturb a working group; and a leader that does not hear a quorum for an election timeout steps down, so
-//! that it does not hold a part of the group that could elect (openraft #2080).
+//! A replica that is in contact with its leader supports no other candidate (thesis §4.2.3). A replica that
+//! was cut off therefore cannot disrupt a working group. In return, a leader steps down if it has no contact
+//! with a quorum for an election timeout. Otherwise its remaining followers could prevent the others from
+//! electing a new leader (openraft #2080).
 
 use crate::bugs::{self, Bug};
 use crate::message::Message;
@@ -17,16 +17,17 @@ use crate::types::{EntryId, Index, Instant, ReplicaId, Round, Term};
 use std::time::Duration;
 
 impl Replica {
-    /// The envelope's term is ours or later.
+    /// Responds to a pre-vote request. `term` must be the current term or a later one.
     pub(crate) fn on_pre_vote(&mut self, from: ReplicaId, term: Term, last: EntryId) -> Result<(), Ignored> {
         if self.is_leader_in_contact() || self.is_pledged() {
             return Err(Ignored::LeaderInContact);
         }
         let is_free = term > self.hard.term || self.may_vote_for(from);
-        // On a disk that hangs, no vote would follow.
+        // A replica with a hung disk denies the pre-vote, because it could not persist the real vote.
         let granted =
             is_free && last >= self.horizon() && !self.is_disk_hanging() && !self.denied(from, last.term);
-        // A grant speaks of the term asked for; a refusal teaches our own.
+        // A grant carries the requested term. A rejection carries this replica's term, so that the candidate
+        // learns it.
         let answered = if granted { term } else { self.hard.term };
         self.send_as(answered, from, Message::PreVoteReply { granted });
         if granted {
@@ -58,10 +59,10 @@ impl Replica {
         Ok(())
     }
 
-    /// The envelope's term is ours by now.
+    /// Responds to a vote request. The caller has already moved this replica to the request's term.
     pub(crate) fn on_vote(&mut self, from: ReplicaId, last: EntryId, transfer: bool) -> Result<(), Ignored> {
-        // A pledge outlives the term in which it was given. A campaign that a leader asked for is covered: that
-        // leader gave its lease up first.
+        // A lease promise outlives the term in which it was made. A transfer is exempt, because the leader
+        // gave up its lease before it requested the campaign.
         if self.is_pledged() && !transfer {
             return Err(Ignored::LeaderInContact);
         }
@@ -80,7 +81,7 @@ impl Replica {
         } else if self.is_write_due() {
             self.send_after_write(from, reply);
         }
-        // Else the write with this vote is on its way and carries the grant.
+        // Otherwise the write with this vote is already in flight, and the grant is attached to it.
         Ok(())
     }
 
@@ -93,7 +94,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Our own vote became durable: now it counts.
+    /// Counts a candidate's own vote, if it has become durable.
     pub(crate) fn count_own_vote(&mut self) {
         if let Role::Candidate(campaign) = &mut self.role
             && self.writes.hard_durable() == self.hard
@@ -103,7 +104,8 @@ impl Replica {
         }
     }
 
-    /// The wait is over. A pledge that still stands comes first, and so does what it lacks to lead.
+    /// Starts a pre-vote after an election timeout. The campaign is postponed if a lease promise is still in
+    /// force, or if this replica is not fit to lead.
     pub(crate) fn begin_campaign(&mut self) {
         if !self.is_pledged() {
             return match self.is_fit_to_lead() {
@@ -128,7 +130,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Acts on a campaign that is won or lost.
+    /// Changes the role if the current campaign has been won or lost.
     pub(crate) fn conclude_campaign(&mut self) {
         let (Role::PreCandidate(campaign) | Role::Candidate(campaign)) = &self.role else {
             return;
@@ -137,32 +139,34 @@ impl Replica {
         match (outcome, &self.role) {
             (Outcome::Pending, _) => {}
             (Outcome::Won, Role::PreCandidate(_)) => self.become_candidate(false),
-            // The others answered what left with our vote before the host told us that it is durable: it will,
-            // and `count_own_vote` concludes then.
+            // The votes arrived before the host reported that this replica's own vote is durable.
+            // `count_own_vote` concludes the campaign when that report arrives.
             (Outcome::Won, _) if self.writes.hard_durable() != self.hard => {}
             (Outcome::Won, _) => self.become_leader(),
             (Outcome::Lost, _) => self.become_follower(self.hard.term, None),
         }
     }
 
-    /// The pledge that goes with an answer to our leader. Only in a term that is durable: a replica that
-    /// restarts in term 0 was never asked for one.
+    /// Makes the lease promise that accompanies a heartbeat response, and returns its length. Returns zero if
+    /// leases are off or the term is not durable yet, because a replica that restarts in term 0 assumes that
+    /// it made no promise.
     pub(crate) fn pledge(&mut self) -> Duration {
         if !self.options.leases || self.writes.hard_durable().term != self.hard.term {
             return Duration::ZERO;
         }
         let pledge = self.options.election_timeout_min;
-        // An earlier one may last longer: it was given before a restart, with other options.
+        // An earlier promise may last longer, if it was made with other options before a restart.
         self.pledged_until = self.pledged_until.max(self.now + pledge);
         pledge
     }
 
-    /// True while a leader may count on this replica to support nobody else, whatever term it is in by now.
+    /// Returns `true` while a lease promise forbids this replica to support another candidate, in any term.
     pub(crate) fn is_pledged(&self) -> bool {
         self.now < self.pledged_until
     }
 
-    /// True while this replica must not help anyone else to lead.
+    /// Returns `true` if this replica had contact with its leader, or as leader with a quorum, within the
+    /// shortest election timeout. It must not support another candidate during that time.
     pub(crate) fn is_leader_in_contact(&self) -> bool {
         let loyal = |since: Instant| self.now < since + self.options.election_timeout_min;
         match &self.role {
@@ -172,7 +176,8 @@ impl Replica {
         }
     }
 
-    /// When a leader last knew that a quorum follows it.
+    /// Returns the latest time by which a quorum had responded to this leader, or `Instant(0)` if this
+    /// replica is not the leader.
     pub(crate) fn quorum_contact(&self) -> Instant {
         let Role::Leader(leader) = &self.role else {
             return Instant(0);
@@ -182,9 +187,12 @@ impl Replica {
         quorum::agreed(self.memberships.members(), heard).unwrap_or_default()
     }
 
-    /// A message of an older term: its sender is told ours, if it might go on unaware. Without this answer a
-    /// replica with a higher term would ignore its leader for ever. It says nothing else, whatever was asked: its sender
-    /// may lead this very term by now, or campaign in it, and would take it for an answer to what it asks now.
+    /// Ignores a message from an older term, and sends the current term to a leader or candidate that might
+    /// otherwise never learn it. Without this response, a replica with a higher term would ignore its leader
+    /// forever.
+    ///
+    /// The response carries only the term, whatever the request was. The sender may by now lead or campaign
+    /// in this very term, and would mistake anything else for a response to a current request.
     pub(crate) fn refuse_stale(&mut self, from: ReplicaId, message: &Message) -> Result<(), Ignored> {
         let round = match message {
             Message::Heartbeat { round, .. } if bugs::is_on(Bug::OldRoundEchoed) => *round,
@@ -203,7 +211,7 @@ impl Replica {
     }
 
     pub(crate) fn begin_transfer(&mut self, target: ReplicaId) -> Result<(), Refused> {
-        // One that is about to leave would lead for a moment only.
+        // Outgoing voters are not valid targets, because they would only lead for a moment.
         let voter = self.memberships.effective().voters.contains(&target);
         let deadline = self.now + self.options.election_timeout_max;
         let refused = Refused::NotLeader(self.leader());
@@ -226,7 +234,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Tells the target to campaign once it holds the whole log durably: then it can win.
+    /// Sends `TimeoutNow` to the transfer target once it has the whole log durably, so that it can win the
+    /// election.
     pub(crate) fn continue_transfer(&mut self) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else {
@@ -248,7 +257,8 @@ impl Replica {
         }
     }
 
-    /// Gives a transfer up that took too long; what waited for its end goes on.
+    /// Abandons a leadership transfer that has timed out, and resumes a membership change that was waiting
+    /// for it.
     pub(crate) fn expire_transfer(&mut self) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else {
@@ -263,8 +273,10 @@ impl Replica {
         }
     }
 
-    /// Tells the voter that holds most of our log to campaign: this leader is about to leave. A disk that hangs has many of them: of
-    /// equal voters, each group then names another, so that one node does not get all.
+    /// Asks the most up-to-date voter to campaign, because this leader is about to step down.
+    ///
+    /// A hung disk makes many leaders step down at once. In that case each group breaks ties differently, so
+    /// that one node does not receive all the leaderships.
     pub(crate) fn name_successor(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let membership = self.memberships.effective();
@@ -286,7 +298,8 @@ impl Replica {
     fn may_vote_for(&self, candidate: ReplicaId) -> bool {
         match self.hard.vote {
             Some(_) if bugs::is_on(Bug::VotesTwice) => true,
-            // Who leads this term already has its votes. If it asks again, it forgot that, and what it proposed.
+            // A candidate that already leads this term gets no vote. If it asks again, it has lost its state,
+            // including the entries that it proposed.
             Some(vote) => {
                 let leads = self.leader() == Some(candidate);
                 vote == candidate && !leads && !bugs::is_on(Bug::RepeatedVoteRefused)
@@ -295,7 +308,7 @@ impl Replica {
         }
     }
 
-    /// Gives the candidate we voted for the time to win.
+    /// Restarts the election timeout after granting a vote, so that the candidate has time to win.
     fn postpone_campaign(&mut self) {
         let timeout = self.draw_timeout();
         if let Role::Follower(follower) = &mut self.role {

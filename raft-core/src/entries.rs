@@ -1,17 +1,17 @@
-//! Consecutive entries of a log, as messages, writes and state machines get them. Cheap to clone: whoever needs the same
-//! entries, or some of them, shares one copy.
+//! A shared slice of consecutive log entries, as used in messages, log writes and batches to apply.
 
 use crate::types::Entry;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A run of entries.
+/// Consecutive log entries. Cloning is cheap, because clones and subslices share one allocation.
 #[derive(Clone, Default)]
 pub struct Entries {
-    /// None: there are none.
+    /// The shared allocation, or `None` if there are no entries.
     run: Option<Arc<[Entry]>>,
-    /// Which of the run: `start..end`. Small, because every message is as large as one with entries.
+    /// The start of the slice `start..end` within `run`. The bounds are 32-bit, because the size of this type
+    /// determines the size of every message.
     start: u32,
     end: u32,
 }
@@ -26,12 +26,17 @@ impl Entries {
         }
     }
 
-    /// The first ones: all that there is room for, where an append comes.
+    /// Returns the first `count` entries without copying them. A host can use this to accept only the part of
+    /// an append that it has capacity for.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there are fewer than `count` entries.
     pub fn beginning(&self, count: usize) -> Entries {
         self.part(0, count as u64)
     }
 
-    /// So many of them, from that place on.
+    /// Returns `count` entries after the first `skipped` ones, without copying them.
     pub(crate) fn part(&self, skipped: u64, count: u64) -> Entries {
         let small = |count: u64| u32::try_from(count).expect("a part is not larger than the whole");
         let start = self.start + small(skipped);
@@ -46,7 +51,8 @@ impl Entries {
 }
 
 impl Entries {
-    /// The same ones, in a run of their own if the one they are in is mostly others: it keeps all of them in memory.
+    /// Copies the entries into their own allocation if they use at most half of the shared one, which they
+    /// would otherwise keep in memory.
     pub(crate) fn trimmed(self) -> Entries {
         let whole = self.run.as_ref().map_or(0, |run| run.len());
         match self.len() * 2 <= whole {

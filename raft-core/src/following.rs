@@ -10,7 +10,8 @@ use crate::role::Role;
 use crate::types::{Entry, EntryId, Index, ReplicaId, Round};
 
 impl Replica {
-    /// A message that only the leader of our term sends: it leads, and it is in contact.
+    /// Records a message from `leader`, the leader of the current term. Becomes its follower if necessary,
+    /// and restarts the election timeout.
     pub(crate) fn follow(&mut self, leader: ReplicaId) {
         let known = match &self.role {
             Role::Follower(follower) => follower.leader,
@@ -33,7 +34,8 @@ impl Replica {
         follower.deadline = self.now + follower.timeout;
     }
 
-    /// It says nothing to its leader, as an answer would keep that in office in vain.
+    /// Returns `true` if this replica must not respond to its leader, because the leader lacks committed
+    /// entries or the local disk is hung. A response would keep a leader in office that cannot make progress.
     pub(crate) fn is_mute(&self) -> bool {
         matches!(&self.role, Role::Follower(follower) if follower.is_silent) || self.is_disk_hanging()
     }
@@ -80,7 +82,8 @@ impl Replica {
         if let Role::Follower(follower) = &mut self.role {
             follower.matched = follower.matched.max(matched);
         }
-        // Only what this append vouches for may be committed here: what lies beyond may be another leader's.
+        // Commit only the entries that this append has verified, because later ones may be from another
+        // leader.
         self.commit_to(commit.min(matched));
         self.learn_replicated(replicated);
         self.acknowledge(from, matched);
@@ -126,7 +129,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Sends the acknowledgement that waited for a write which had already left when the append came.
+    /// Sends a pending acknowledgement once its entries are durable. An acknowledgement is pending if its
+    /// write was already in flight when the append arrived.
     pub(crate) fn pay_owed_acknowledgement(&mut self) {
         let durable = self.writes.durable();
         let is_term_durable = self.is_term_durable();
@@ -142,8 +146,8 @@ impl Replica {
         }
     }
 
-    /// How many of the first entries are already in our log. An append that ends inside our log proves
-    /// nothing about what follows, so nothing may be cut for it (openraft 9540c904, CCF #5991).
+    /// Returns how many entries at the start of `entries` are already in the log. An append that ends inside
+    /// the log proves nothing about later entries, so it must not remove them (openraft 9540c904, CCF #5991).
     fn count_known(&self, previous: EntryId, entries: &[Entry]) -> usize {
         let base = self.log.truncated().index;
         let gone = base.0.saturating_sub(previous.index.0);
@@ -152,7 +156,8 @@ impl Replica {
         gone + rest.take_while(|entry| self.log.contains(entry.id)).count()
     }
 
-    /// Appends the entries behind those that are known, cutting what conflicts with the first of them (Raft §5.3).
+    /// Appends all but the first `known` entries, after removing any conflicting suffix of the log (Raft
+    /// §5.3).
     fn accept(&mut self, entries: &Entries, known: usize) {
         let Some(first) = entries.get(known).map(|entry| entry.id.index) else {
             return;
@@ -186,7 +191,8 @@ impl Replica {
         );
     }
 
-    /// No append is rejected at index 0, where all logs agree; but a replica without a state lacks even that.
+    /// Asks the leader for a snapshot by rejecting index 0. All logs match at index 0, so this rejection can
+    /// only mean that the replica has no state.
     fn ask_for_state(&mut self, leader: ReplicaId) {
         let (previous, hint) = (Index(0), EntryId::ZERO);
         self.send(
@@ -195,7 +201,8 @@ impl Replica {
         );
     }
 
-    /// Says that our log equals the leader's up to `index`, as soon as that is durable (I8).
+    /// Acknowledges that the log matches the leader's up to `index`, as soon as those entries are durable
+    /// (I8).
     pub(crate) fn acknowledge(&mut self, leader: ReplicaId, index: Index) {
         let message = Message::AppendReply(AppendOutcome::Matched { index });
         let is_durable = self.is_term_durable() && index <= self.writes.durable();

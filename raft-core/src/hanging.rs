@@ -1,20 +1,25 @@
-//! What a replica does when its disk hangs, that is, takes writes and finishes none. The replica can still send messages, and
-//! would hold its group up by that: a leader would go on leading although nothing that it commits reaches its own state, and a
-//! follower would keep a leader in office that can commit nothing. So after four to five of the longest election timeouts without
-//! a finished write, a replica behaves as if its node were down.
+//! Handles a hung disk, which accepts writes but completes none.
 //!
-//! * A leader tells the voter with most of its log to campaign, and becomes a follower. Where nobody could take its place (it is
-//!   the sole voter, or another voter is down), it goes on leading, and its requests wait for the disk.
-//! * A follower answers no heartbeats and supports no candidate. Its votes and acknowledgements wait for the disk anyway.
-//! * Nobody campaigns.
+//! A replica with a hung disk can still send messages, and would block its group by doing so. A leader would
+//! keep leading although it cannot apply anything that it commits. A follower would keep a leader in office
+//! that cannot commit. So after four to five times `election_timeout_max` without a completed write, a
+//! replica behaves as if its node were down:
 //!
-//! The next finished write ends all this. To end the process instead would also take down the groups that have nobody to hand
-//! over to.
+//! * A leader asks the most up-to-date voter to campaign, and becomes a follower. If no other replica could
+//!   be elected, because it is the sole voter or another voter is down, it keeps leading and its requests
+//!   wait for the disk.
+//! * A follower does not respond to heartbeats, and supports no candidate. Its votes and acknowledgements
+//!   wait for the disk anyway.
+//! * The replica does not campaign.
 //!
-//! Replicas that share a disk hear from their host how it fares (`Replica::on_disk`). So a disk that is slow, but finishes writes
-//! of other replicas, does not count as hanging. A leader at rest waits for no write and notices nothing: it hands over when the
-//! next request comes. The limit differs from replica to replica by up to one election timeout, so that of thousands on one disk
-//! a few hand over at a time.
+//! The next completed write restores normal behaviour. Exiting the process instead would also take down the
+//! groups that have no other possible leader.
+//!
+//! If replicas share a disk, the host reports its progress with `Replica::on_disk`. A slow disk that still
+//! completes the writes of other replicas therefore does not count as hung. A quiescent leader has no pending
+//! write and notices nothing, so it steps down when the next request arrives. The timeout varies between
+//! replicas by up to one election timeout, so that thousands of leaders on one disk step down a few at a
+//! time.
 
 use crate::bugs::{self, Bug};
 use crate::limits::DISK_TIMEOUTS;
@@ -28,12 +33,13 @@ use crate::role::Role;
 use crate::types::Instant;
 use std::time::Duration;
 
-/// How a replica's disk fares.
+/// The timer that detects a hung disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// Since when it has finished nothing, although a write waits.
+    /// The time since which the disk has had a pending write without completing any. `None` if no write is
+    /// pending.
     waiting_since: Option<Instant>,
-    /// After so long, it hangs.
+    /// The time without a completed write after which the disk counts as hung.
     limit: Duration,
 }
 
@@ -47,31 +53,37 @@ impl Patience {
         }
     }
 
-    /// A write left for the disk.
+    /// Records that a write was submitted to the disk.
     pub(crate) fn on_submitted(&mut self, now: Instant) {
         self.waiting_since.get_or_insert(now);
     }
 
-    /// A write is finished; are there more?
+    /// Records that a write completed. Restarts the timer if more writes are pending, and stops it otherwise.
     pub(crate) fn on_finished(&mut self, now: Instant, is_more_waiting: bool) {
         self.waiting_since = is_more_waiting.then_some(now);
     }
 }
 
 impl Replica {
-    /// For a host whose replicas share a disk, at each visit: since when that disk has finished nothing, although a write waits, of
-    /// whichever replica. None: none waits. Without it, a replica goes by its own writes.
+    /// Reports the progress of a disk that several replicas share. The host should call this each time that
+    /// it processes the replica.
+    ///
+    /// `waiting_since` is the time since which the disk has had a pending write, of any replica, without
+    /// completing one. It is `None` if no write is pending. Without these calls, a replica judges the disk by
+    /// its own writes.
     pub fn on_disk(&mut self, waiting_since: Option<Instant>) {
         self.patience.waiting_since = waiting_since;
     }
 
-    /// Its disk finishes nothing any more, as far as it can tell.
+    /// Returns `true` if the disk has had a pending write without completing any for four to five times
+    /// `election_timeout_max`.
     pub fn is_disk_hanging(&self) -> bool {
         let waits = |since: Instant| self.now - since >= self.patience.limit;
         self.patience.waiting_since.is_some_and(waits) && !bugs::is_on(Bug::HangingDiskIgnored)
     }
 
-    /// A leader whose disk hangs hands over, if enough others are there to elect one without its vote. True: it did.
+    /// Steps down if this leader's disk is hung and enough other voters are alive to elect a successor
+    /// without it. Returns `true` if it stepped down.
     pub(crate) fn give_way(&mut self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -84,13 +96,15 @@ impl Replica {
         if quorum::agreed(self.memberships.members(), is_there) != Some(true) {
             return false;
         }
-        self.broadcast_heartbeat(); // who rests must look for a leader, should the successor not hear of it
+        // wakes quiescent followers, so that they campaign if the successor misses its message
+        self.broadcast_heartbeat();
         self.name_successor();
         self.become_follower(self.hard.term, None);
         true
     }
 
-    /// A request comes: better to refuse it than to take what cannot be answered.
+    /// Advances the clock for a new request. Rejects the request if this leader steps down because of a hung
+    /// disk, which is better than accepting a request that it cannot complete.
     pub(crate) fn begin_request(&mut self, now: Instant) -> Result<(), Refused> {
         self.advance_clock(now);
         match self.give_way() {

@@ -1,16 +1,23 @@
-//! The follower's side of snapshots: whether an offered one is news, and putting it in the place of log and state. The host moves
-//! the bytes: it stages them before, and points the state machine to them afterwards.
+//! The follower's side of snapshots: deciding whether an offered snapshot is needed, and replacing the log
+//! and state with it.
 //!
-//! A snapshot is not a Raft message. The leader's replica orders one from its host; this replica is offered one, and installs it
-//! by a call of its own. What a snapshot holds is committed, so no later term undoes an install. A lost answer needs no
-//! resending: the next answer to a heartbeat tells the leader how far this replica is.
+//! The host handles the data. It stages the data before the install, and switches the state machine to it
+//! afterwards.
 //!
-//! What changes when:
-//! * `install` resets the log at once: it begins behind the snapshot, whose membership is in force, and nothing of the log before
-//!   is left (a conflict beyond the snapshot must not survive it, openraft 674e78aa). What follows is accepted as usual, in later
-//!   writes or the same.
-//! * Until that write is durable nothing is handed out, and the replica vouches for nothing beyond what it had committed.
-//! * Then the state reflects the snapshot, and so do the marks.
+//! A snapshot is not a Raft message. The leader orders one from its host, and the follower's host calls
+//! `offer` and then `install`. A snapshot contains only committed entries, so no later term can undo an
+//! install. A lost acknowledgement is not resent, because the next heartbeat response reports the follower's
+//! position.
+//!
+//! An install has three stages:
+//!
+//! * `install` resets the log at once. The log then starts after the snapshot, and the snapshot's membership
+//!   takes effect. No old entry is kept, because a conflicting entry beyond the snapshot must not survive
+//!   (openraft 674e78aa). New entries are accepted as usual, in the same write or in later ones.
+//! * Until that write is durable, no entries are handed out to be applied, and the replica acknowledges
+//!   nothing beyond its earlier commit index.
+//! * Once the write is durable, the state machine reflects the snapshot, and the applied and checkpointed
+//!   indexes move to it.
 
 use crate::bugs::{self, Bug};
 use crate::log::Log;
@@ -21,7 +28,8 @@ use crate::role::Role;
 use crate::types::{EntryId, Index, ReplicaId, Term};
 
 impl Replica {
-    /// The leader of `term` offers a snapshot. An error: it is not wanted here.
+    /// Decides whether to accept a snapshot that `from` offers as the leader of `term`. Returns an error if
+    /// the snapshot is not needed or not acceptable.
     pub(crate) fn weigh(&mut self, from: ReplicaId, term: Term, snapshot: EntryId) -> Result<(), Ignored> {
         if from == self.id {
             return Err(Ignored::WrongReplica);
@@ -40,7 +48,7 @@ impl Replica {
             return Err(Ignored::StaleTerm);
         }
         self.follow(from);
-        self.stir(); // as any word of the leader
+        self.stir(); // like any message from the leader, this wakes a quiescent follower
         if self.installing.is_some() {
             return Err(Ignored::Installing);
         }
@@ -53,7 +61,7 @@ impl Replica {
         Err(Ignored::KnownSnapshot)
     }
 
-    /// Everything committed here is the leader's log, too.
+    /// Acknowledges the log up to the commit index, because committed entries always match the leader's log.
     fn confirm_position(&mut self, leader: ReplicaId) {
         let commit = self.marks.commit;
         if let Role::Follower(follower) = &mut self.role {
@@ -62,7 +70,7 @@ impl Replica {
         self.acknowledge(leader, commit);
     }
 
-    /// The log begins behind the snapshot from now on.
+    /// Starts to install a snapshot by replacing the log with an empty one that begins after it.
     pub(crate) fn reset(&mut self, from: ReplicaId, snapshot: Snapshot) {
         let Snapshot { id, membership } = snapshot.clone();
         assert!(
@@ -83,13 +91,14 @@ impl Replica {
         self.installing = Some(id.index);
         self.is_stateless = false;
         if let Role::Follower(follower) = &mut self.role {
-            // What is still owed is of the log before; the snapshot answers for it.
+            // A pending acknowledgement refers to the old log, and the snapshot's acknowledgement supersedes
+            // it.
             (follower.matched, follower.owed) = (Index(0), None);
         }
         self.confirm_position(from);
     }
 
-    /// Once the install is durable, state and log begin there.
+    /// Moves the applied and checkpointed indexes to the snapshot, once its install is durable.
     pub(crate) fn finish_install(&mut self) {
         if let Some(index) = self.installing.take_if(|index| *index <= self.writes.durable()) {
             self.marks.handed = index;
@@ -98,7 +107,7 @@ impl Replica {
         }
     }
 
-    /// How far the log may be handed out.
+    /// Returns the last index that may be handed out to be applied.
     pub(crate) fn committed_through(&self) -> Index {
         match self.installing.is_some() || self.marks.is_deferred {
             true => self.marks.handed,

@@ -1,5 +1,7 @@
-//! The named checks, run at the end of every call, in release builds too. Each is O(1) or O(peers).
-//! The list with the full text is in the crate docs; I9 is asserted where memberships are appended.
+//! Assertions of the invariants that the crate documentation lists.
+//!
+//! They run in every call of `ready`, also in release builds. Debug builds also run them after each input.
+//! Each check is O(1) or O(peers). I9 is asserted where memberships are appended.
 
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::quorum;
@@ -7,7 +9,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 use crate::types::{EntryId, HardState, Index};
 
-/// What the last check saw, for the rules about change.
+/// The state at the previous check, for the invariants that restrict how the state may change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Checked {
     hard: HardState,
@@ -15,7 +17,7 @@ pub(crate) struct Checked {
 }
 
 impl Replica {
-    /// Asserts I1..I13, as far as they exist.
+    /// Asserts those of the invariants I1 to I13 that can be checked on the replica's state.
     pub(crate) fn check_invariants(&mut self) {
         self.check_votes();
         self.check_log();
@@ -25,7 +27,7 @@ impl Replica {
         self.check_rest();
     }
 
-    /// I1: the term never falls, and within a term a given vote never changes.
+    /// Asserts that the term never decreases, and that a vote never changes within a term (I1).
     fn check_votes(&mut self) {
         let (before, now) = (self.checked.hard, self.hard);
         assert!(
@@ -36,7 +38,7 @@ impl Replica {
         self.checked.hard = now;
     }
 
-    /// I2: indexes are contiguous, the last term is at most ours.
+    /// Asserts that indexes are contiguous, and that the last entry's term is at most the current term (I2).
     fn check_log(&self) {
         let last = self.log.last();
         assert!(self.log.is_consistent(), "I2: the log's parts disagree at {last}");
@@ -47,13 +49,14 @@ impl Replica {
         );
     }
 
-    /// I3 and I4: each mark stays behind the one that it depends on.
+    /// Asserts the order of the truncated, checkpointed, applied, committed, durable and last indexes (I3 and
+    /// I4).
     pub(crate) fn check_marks(&self) {
         let marks = &self.marks;
         let truncated = self.log.truncated().index;
         let (durable, submitted) = (self.writes.durable(), self.writes.submitted());
         let last = self.log.last().index;
-        // Until an install is durable, the state is still what it was before.
+        // Until an install is durable, the state machine still has its old state.
         let is_base_held = truncated <= marks.checkpointed || self.installing.is_some();
         assert!(
             is_base_held
@@ -69,7 +72,8 @@ impl Replica {
         );
     }
 
-    /// I5: what was committed stays as it was.
+    /// Asserts that the commit index has not decreased, and that the last committed entry has not changed
+    /// (I5).
     fn check_commit(&mut self) {
         let before = self.checked.commit;
         let commit = self.marks.commit;
@@ -87,7 +91,7 @@ impl Replica {
         }
     }
 
-    /// I10 for a leader's peers, I12 for a campaign.
+    /// Asserts I10 and I11 for a leader, and I12 for a candidate.
     fn check_role(&self) {
         match &self.role {
             Role::Follower(_) => {}
@@ -107,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// I13: nobody rests with something pending.
+    /// Asserts that a quiescent replica's whole log is committed and durable (I13).
     fn check_rest(&self) {
         let (commit, durable, last) = (self.marks.commit, self.writes.durable(), self.log.last().index);
         assert!(
@@ -117,7 +121,8 @@ impl Replica {
         );
     }
 
-    /// I11: whoever is counted on was heard since, and will support nobody else for at most a timeout.
+    /// Asserts that the lease expires at most one election timeout after the last contact with a quorum
+    /// (I11).
     fn check_lease(&self) {
         if !self.options.leases || quorum::is_sole_voter(self.memberships.effective(), self.id) {
             return;
@@ -129,7 +134,8 @@ impl Replica {
         );
     }
 
-    /// I1 and I8 at the door: what leaves without waiting for a write asserts only what is durable already.
+    /// Asserts that a message that is sent without waiting for a write only claims state that is already
+    /// durable (I1 and I8).
     pub(crate) fn check_leaving(&self, envelope: &Envelope) {
         let durable = self.writes.hard_durable();
         match &envelope.message {

@@ -1,17 +1,21 @@
-//! What happens when a member of the group has lost what it had promised: its disk went back to an older state, was emptied, or
-//! is a copy of another one. Raft relies on disks that forget nothing. So committed entries may be lost by then, and two leaders
-//! may share a term. The host should not let such a disk start. If one starts all the same, the others report each sign of it,
-//! promise nothing on that member's word, and go on: **no replica stops because another one forgot something**.
+//! Detects and handles a *lapse*, in which a member has lost durable state because its disk was rolled back,
+//! erased or copied from another node.
 //!
-//! * *A follower rejects what it had confirmed.* Its leader no longer counts it, and sends it what it lacks. The follower learns
-//!   from heartbeats, which speak only of what it had confirmed, how much it lost. Until its log reaches that far again it does
-//!   not campaign, and votes for no shorter log. (As in "Paxos Made Live", §5.1, where such a replica takes no part until it
-//!   caught up.)
-//! * *Two leaders in one term.* Term and index no longer identify an entry. Whoever notices goes on to the next term, which
-//!   deposes both.
-//! * *A leader lacks what is committed here.* It may have been elected by a member that forgot. This replica keeps what is
-//!   committed, as that may be the last copy, and does not answer that leader. An operator has to say which history is to live
-//!   on.
+//! Raft assumes that disks never lose data. After a lapse, committed entries may be lost, and two leaders may
+//! share a term. The host should refuse to start on such a disk. If it starts anyway, the other replicas
+//! report the evidence, do not rely on that member's claims, and continue. **No replica stops because another
+//! one lost its state.**
+//!
+//! * *A follower rejects entries that it had acknowledged.* The leader stops counting that acknowledgement,
+//!   and resends the missing entries. The follower learns how much it lost from heartbeats, whose commit
+//!   index never exceeds what it had acknowledged. Until its log reaches that index again, it does not
+//!   campaign and does not vote for a shorter log. "Paxos Made Live", §5.1, similarly excludes such a replica
+//!   until it has caught up.
+//! * *A term has two leaders.* Term and index then do not identify an entry. The replica that notices moves
+//!   to the next term, which deposes both leaders.
+//! * *The leader lacks entries that this replica has committed.* It may have been elected by a member that
+//!   lost its state. This replica keeps its committed entries, because they may be the last copy, and does
+//!   not respond to that leader. An operator must decide which history to keep.
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;
@@ -22,7 +26,7 @@ use crate::role::Role;
 use crate::types::{EntryId, Index, ReplicaId, Term};
 
 impl Replica {
-    /// Reports a sign, once a term.
+    /// Reports evidence of a state loss to the host, unless it was already reported in this term.
     pub(crate) fn note_lapse(&mut self, member: ReplicaId, sign: Sign) {
         let term = self.hard.term;
         let lapse = Lapse { member, term, sign };
@@ -36,18 +40,19 @@ impl Replica {
         self.outbox.lapses.push(lapse);
     }
 
-    /// Another replica than `from` leads this term.
+    /// Returns `true` if the current term has a known leader other than `from`.
     pub(crate) fn has_other_leader(&self, from: ReplicaId) -> bool {
         self.leader().is_some_and(|known| known != from)
     }
 
-    /// Two replicas lead this term: nobody goes on in it.
+    /// Reports that `from` is a second leader of the current term, and moves to the next term.
     pub(crate) fn leave_void_term(&mut self, from: ReplicaId) {
         self.note_lapse(from, Sign::SecondLeader);
         self.become_follower(self.hard.term.next(), None);
     }
 
-    /// As a leader: a peer holds more of our log than there is.
+    /// Returns `true`, and reports a state loss, if this replica is the leader and `from` acknowledged an
+    /// index beyond the end of its log.
     pub(crate) fn is_beyond_log(&mut self, from: ReplicaId, index: Index) -> bool {
         let is_beyond = self.is_leader() && index > self.log.last().index;
         if is_beyond {
@@ -56,16 +61,17 @@ impl Replica {
         is_beyond
     }
 
-    /// Whether entries that follow `previous`, of which the first `known` are in our log or before it, contradict what is
-    /// committed here.
+    /// Returns `true` if `entries`, which follow `previous`, conflict with entries that this replica has
+    /// committed. The first `known` of them are already in the log or truncated from it.
     pub(crate) fn deny_committed(&self, previous: EntryId, entries: &Entries, known: usize) -> bool {
         if previous.index >= self.marks.commit {
-            return false; // as a rule
+            return false; // the common case
         }
         let base = self.log.truncated();
         let gone = base.index.0.saturating_sub(previous.index.0);
         let gone = usize::try_from(gone).unwrap_or(usize::MAX).min(entries.len());
-        // Terms never fall along a log, so the last of those that are gone here speaks for them.
+        // Terms never decrease along a log, so it is enough to check the last of the entries that are
+        // truncated here.
         let last_gone = gone.checked_sub(1).map_or(previous, |last| entries[last].id);
         let is_other = match last_gone.index == base.index {
             true => last_gone.term != base.term,
@@ -75,7 +81,7 @@ impl Replica {
         is_other || next.is_some_and(|next| next.id.index <= self.marks.commit)
     }
 
-    /// What this leader sends contradicts what is committed here: it hears nothing more of us.
+    /// Reports that `leader` sent entries that conflict with committed ones, and stops responding to it.
     pub(crate) fn turn_away(&mut self, leader: ReplicaId) {
         self.note_lapse(leader, Sign::LacksCommitted);
         if let Role::Follower(follower) = &mut self.role {
@@ -83,7 +89,8 @@ impl Replica {
         }
     }
 
-    /// It led this term without what is committed here, and has got nothing of a later one since: it would only lead so again.
+    /// Returns `true` if `candidate` lacked committed entries when it led `term`, which is the term of its
+    /// last entry. It has received nothing newer since, so it would lack them again if elected.
     pub(crate) fn denied(&self, candidate: ReplicaId, term: Term) -> bool {
         let is_it = |lapse: &Lapse| {
             lapse.member == candidate && lapse.term == term && lapse.sign == Sign::LacksCommitted
@@ -91,7 +98,8 @@ impl Replica {
         self.lapses.iter().any(is_it)
     }
 
-    /// Our leader says that we confirmed the log up to `index`.
+    /// Detects that this replica has lost entries, given that its leader knows that it acknowledged the log
+    /// up to `index`.
     pub(crate) fn recall(&mut self, index: Index) {
         if index > self.log.last().index && !bugs::is_on(Bug::LossForgotten) {
             let term = self.hard.term;
@@ -100,18 +108,20 @@ impl Replica {
         }
     }
 
-    /// The end of the log that this replica has, or had: whoever wants its vote must hold as much.
+    /// Returns the last entry that this replica has, or had acknowledged before losing it. A candidate's log
+    /// must be at least as up to date to get its vote.
     pub(crate) fn horizon(&self) -> EntryId {
         self.log.last().max(self.confirmed)
     }
 
-    /// It may lead: it lacks nothing that it had confirmed, and its disk moves.
+    /// Returns `true` if this replica has every entry that it acknowledged, and its disk is not hung.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
         self.log.last() >= self.confirmed && !self.is_disk_hanging()
     }
 }
 
-/// Entries as they stand in a log: one after the other, terms never falling, none of a later term than `term`.
+/// Returns `true` if `entries` can follow `previous` in a valid log. Their indexes must be consecutive, and
+/// their terms must neither decrease nor exceed `term`.
 pub(crate) fn are_in_order(previous: EntryId, entries: &Entries, term: Term) -> bool {
     let mut last = previous;
     let mut follows = entries.iter().map(|entry| {

@@ -1,74 +1,92 @@
-//! The consensus state machine of one Raft replica: no I/O, no clock, no threads, no async, no global rng.
+//! The consensus state machine of one Raft replica. It performs no I/O and uses no clock, threads, async
+//! runtime or global random number generator.
+//!
+//! The program that embeds a replica is called its *host*. The host provides the disk, the network and the
+//! time. Section numbers refer to the Raft paper ("Raft §") and to Ongaro's dissertation ("thesis §").
 //!
 //! # The contract
 //!
-//! A [`Replica`] is driven by its host with four kinds of calls.
+//! The host drives a [`Replica`] with four kinds of calls.
 //!
-//! * **Inputs**: `step` (a message), `tick` (its deadline passed), `propose`, `propose_stamp`, `propose_change`,
-//!   `read`, `read_as`, `transfer_leadership`, `campaign`, `offer` and `install` (a snapshot), `truncate`,
-//!   `unreachable`, `on_support`, `on_disk`. Messages may be lost, repeated and reordered; so may offers and installs.
-//! * **Completions**: `on_durable`, `on_applied`, `on_checkpointed`, `on_fetched`, `on_snapshot_sent`. Each answers
-//!   an output, in the order in which the outputs were given, and none is lost short of a crash. (Fetches and
-//!   snapshots of different peers are answered in any order.)
-//! * **Outputs**: `ready`, `deadline`. After any number of inputs and completions, and before the host waits
-//!   again, it calls `ready` once and carries out what it says. What is decided in one turn is batched: one
-//!   append per peer, one write, one round of heartbeats for all reads. (One `ready` per input would cost a write and a message for
-//!   each proposal.) `deadline` says when to call `tick`.
-//! * **Questions**: `status` and the like.
+//! * **Inputs**: `step` (a message arrived), `tick` (the deadline passed), `propose`, `propose_stamp`,
+//!   `propose_change`, `read`, `read_as`, `transfer_leadership`, `campaign`, `offer` and `install` (for
+//!   snapshots), `truncate`, `unreachable`, `on_support` and `on_disk`. Messages, offers and installs may be
+//!   lost, duplicated and reordered.
+//! * **Completions**: `on_durable`, `on_applied`, `on_checkpointed`, `on_fetched` and `on_snapshot_sent`.
+//!   Each reports the result of an output. Completions must arrive in the order of their outputs, and only a
+//!   crash may lose one. Fetches and snapshots for different peers may complete in any order.
+//! * **Outputs**: `ready` and `deadline`. After any number of inputs and completions, and before it waits
+//!   again, the host calls `ready` once and performs the actions in the result. This batches the work of one
+//!   turn into one append per peer, one write, and one round of heartbeats for all reads. Calling `ready`
+//!   after every input would cost a write and a message per proposal. `deadline` returns the time at which to
+//!   call `tick`.
+//! * **Queries**: `status` and the other getters.
 //!
-//! Time is an argument; an earlier one than the last counts as the last. Equal inputs and an equal seed give equal outputs.
+//! The current time is an argument. A time earlier than the previous one is treated as the previous one.
+//! Equal inputs and an equal seed produce equal outputs.
 //!
-//! **Durability is in the types**: a message that asserts something durable is inside the write that makes it
-//! so ([`LogWrite::then_send`]) and leaves after it. Several writes may be on their way at once. Why inputs
-//! may share a write, and what happens when entries of a write in flight are overwritten, is told in
-//! `writes.rs`.
+//! **The types enforce durability.** A message that claims that something is durable is stored inside the
+//! write that makes it durable ([`LogWrite::then_send`]), and is sent after that write. Several writes may be
+//! in flight at once. `writes.rs` explains why inputs may share a write, and what happens when entries of a
+//! write in flight are overwritten.
 //!
 //! # Invariants
 //!
-//! Asserted in release builds at the end of every call (`invariants.rs`) or where the act happens.
+//! These invariants are asserted in release builds too, either in `ready` (see `invariants.rs`) or at the
+//! point of the action. Debug builds also check them after each input.
 //!
-//! * **I1** One vote per term, durable before it is sent, and before it counts for oneself.
-//! * **I2** Log indexes are contiguous, terms never fall along the log, the last one is at most the current
-//!   term.
-//! * **I3** `truncated <= checkpointed <= applied <= min(committed, durable)`, `committed <= last`. While a snapshot is
-//!   being installed, `truncated` is ahead already (`installing.rs`), and nothing is handed out.
-//! * **I4** `durable <= submitted <= accepted = last`, of the log as it is now.
-//! * **I5** The commit index never falls and committed entries never change.
-//! * **I6** A leader appends entries of its own term at the end of its log, and overwrites nothing.
+//! * **I1** A replica casts one vote per term. The vote is durable before it is sent, and before a candidate
+//!   counts it for itself.
+//! * **I2** Log indexes are contiguous, terms never decrease along the log, and the last entry's term is at
+//!   most the current term.
+//! * **I3** `truncated <= checkpointed <= applied <= min(committed, durable)`, and `committed <= last`.
+//!   While a snapshot is being installed, `truncated` is already ahead (see `installing.rs`), and no entries
+//!   are handed out to be applied.
+//! * **I4** `durable <= submitted <= accepted = last`. These indexes refer to the current log, not to entries
+//!   that were overwritten.
+//! * **I5** The commit index never decreases, and committed entries never change.
+//! * **I6** A leader only appends entries of its own term to the end of its log, and overwrites nothing.
 //! * **I7** A leader commits by counting only entries of its own term (Raft §5.4.2).
-//! * **I8** An acknowledgement names only what is durable at its sender, in a term that is durable there too.
-//! * **I9** A leader appends a membership only after the one before it is committed, voters change by way of a
-//!   joint membership only, and a joint membership needs both majorities.
-//! * **I10** `matched < next` for every peer, and what is in flight to it is bounded.
-//! * **I11** A lease never outlives the quorum's loyalty: it is counted from the moment the heartbeat left, it is
-//!   shorter than the pledge by what clocks may drift, a pledged replica neither votes nor campaigns in any term,
-//!   one that restarts behaves as if it were pledged, and a leader gives its lease up before it tells another
-//!   to campaign.
-//! * **I12** Only a voter campaigns (of the membership in force, or of the committed one while its removal is
-//!   not committed), and only voters are counted.
-//! * **I13** A replica rests only while all it holds is committed and durable (`resting.rs`).
+//! * **I8** An acknowledgement covers only entries that are durable at its sender, in a term that is also
+//!   durable there.
+//! * **I9** A leader appends a membership only after the previous one is committed. Voters change only
+//!   through a joint membership, which needs both majorities.
+//! * **I10** `matched < next` for every peer, and the data in flight to each peer is bounded.
+//! * **I11** A lease never outlives the *pledges* of a quorum. A pledge is a follower's promise to support no
+//!   other candidate for a time. The lease starts when the heartbeat was sent, and is shorter than the pledge
+//!   by the allowed clock drift. A pledged replica neither votes nor campaigns in any term. A restarted
+//!   replica behaves as if it were pledged. A leader gives up its lease before it asks another replica to
+//!   campaign.
+//! * **I12** Only voters campaign, and only voters are counted. A voter whose removal is not committed yet
+//!   may still campaign.
+//! * **I13** A replica is quiescent (it *rests*) only while its whole log is committed and durable (see
+//!   `resting.rs`).
 //!
-//! # Where we differ from the paper, and why
+//! # Differences from the paper
 //!
-//! * Pre-vote, check-quorum and loyalty to a leader in contact are always on: a group must neither be
-//!   disturbed by a replica that returns nor be held by a leader that reaches nobody.
-//! * `campaign` skips the pre-vote: it is for founding a group and for tests, and a transfer's target does
-//!   the same.
-//! * Moving the commit index sends nothing: it rides on the next append or heartbeat. A follower may learn of
-//!   a commit a heartbeat interval later, and a write costs a third fewer messages.
-//! * Voters change through a joint membership only, never by the single step; a leader that removed itself tells the
-//!   voter with most of its log to campaign instead of falling silent.
-//! * A demoted voter stands in `outgoing` and in `learners` while the membership is joint, so no fourth list is
-//!   needed for those that become learners afterwards.
-//! * Lease reads rest on pledges, not on loyalty: loyalty to a leader ends with its term, a pledge does not.
-//! * An append is not resent on a timer. The peer's answers to heartbeats say how far it is; a peer that does
-//!   not answer gets heartbeats and no copies of the log.
-//! * A follower whose entries were truncated here is not an error: the host is told to send a snapshot. Its bytes
-//!   travel beside Raft; here it is an order, an offer, and a write that takes the place of log and state.
-//! * A replica whose disk finishes no writes behaves as if its node were down (`hanging.rs`).
-//! * Replicas that forgot what they had promised are reported, and nobody stops for them (`lapses.rs`).
-//! * Heartbeats end when nothing is pending ([`Options::rests`]): then the host says whose node is there, once for all
-//!   groups of two nodes, and time stands still for the group.
+//! * Pre-vote, check-quorum and leader stickiness are always on. A replica that returns from a partition must
+//!   not disrupt the group, and a leader that cannot reach a quorum must not block it.
+//! * `campaign` skips the pre-vote, because it is meant for bootstrapping a group and for tests. The target
+//!   of a leadership transfer skips it too.
+//! * Advancing the commit index sends no message. The index travels with the next append or heartbeat. A
+//!   follower may therefore learn of a commit one heartbeat interval later, but a write needs a third fewer
+//!   messages.
+//! * Voters change only through a joint membership, never in a single step. A leader that has removed itself
+//!   asks the most up-to-date voter to campaign, instead of just stepping down.
+//! * While the membership is joint, a demoted voter is listed in both `outgoing` and `learners`. This avoids
+//!   a fourth list for the voters that will become learners.
+//! * Lease reads depend on pledges instead of leader stickiness, because stickiness ends with the leader's
+//!   term and a pledge does not.
+//! * Appends are not resent on a timer. A peer reports its position in its heartbeat responses. A peer that
+//!   does not respond receives only heartbeats, and no copies of the log.
+//! * If a follower needs entries that the leader has truncated, the leader asks its host to send a snapshot.
+//!   The data travels outside of Raft. This crate only sees an order at the leader, an offer at the follower,
+//!   and a write that replaces the follower's log and state.
+//! * A replica whose disk stops completing writes behaves as if its node were down (see `hanging.rs`).
+//! * A replica that has lost durable state is reported, but the other replicas keep running (see
+//!   `lapses.rs`).
+//! * Idle groups stop sending heartbeats ([`Options::rests`]), and their timers are paused. The host then
+//!   monitors liveness once per pair of nodes, for all their groups together.
 
 mod bugs;
 mod describe;

@@ -1,40 +1,47 @@
-//! The crate's fixed limits, with their relations asserted at compile time.
-//! Knobs that an operator may turn are in `options.rs`.
+//! The crate's fixed limits. The constraints between them are asserted at compile time.
+//!
+//! Configurable limits are in `options.rs`.
 
-/// Most bytes of committed entries handed out by one `ready` (one entry may exceed it).
+/// The maximum size, in bytes, of the committed entries that one call of `ready` returns. A single entry may
+/// exceed it.
 pub(crate) const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 
-/// The in-memory tail may grow to this many times `tail_bytes_max` for the sake of peers that still read it.
+/// The factor by which the in-memory tail of the log may exceed `tail_bytes_max` while peers are still being
+/// sent its entries.
 pub(crate) const TAIL_STRETCH: u64 = 4;
 
-/// How exactly the cost of entries is known that are not in memory.
+/// The precision, in bytes, with which the log tracks the size of entries that are not in memory.
 pub(crate) const MILESTONE_BYTES: u64 = 64 << 10;
 
-/// Entries that came one by one, or were copied for somebody, lie together in a log's memory until they cost so much.
+/// The size, in bytes, up to which the log combines individually pushed or copied entries into one shared
+/// run.
 pub(crate) const RUN_BYTES_MAX: u64 = 1 << 20;
 
-/// Rounds of contact whose sending time a leader remembers: more than are in flight to a peer that counts.
+/// The number of heartbeat rounds whose send time a leader remembers. It exceeds the number of rounds in
+/// flight to a responsive peer.
 pub(crate) const ROUNDS_REMEMBERED: usize = 16;
 
-/// Voters of one half whose tally needs no allocation.
+/// The largest number of voters in one configuration for which a quorum is computed without allocating.
 pub(crate) const VOTERS_INLINE: usize = 8;
 
-/// A disk hangs that finishes no write for so many of the longest election timeouts.
+/// A disk is considered hung if it completes no write for this many times `election_timeout_max`.
 pub(crate) const DISK_TIMEOUTS: u32 = 4;
 
-/// Signs of lapses that a replica remembers, so as not to report them again.
+/// The number of reported state losses that a replica remembers, so that it does not report them again.
 pub(crate) const LAPSES_MAX: usize = 16;
 
-/// A probe whose entries cost at most this much is repeated after a timeout, because a loss check is hardly smaller.
+/// A probe with at most this many bytes of entries is resent after a timeout, because an empty append that
+/// checks for loss would hardly be smaller.
 pub(crate) const REPEATED_PROBE_BYTES_MAX: u64 = 64;
 
-/// The timeout for appends doubles with each retry, up to this many of the longest election timeouts.
+/// The timeout for appends doubles with each retry, up to this many times `election_timeout_max`.
 pub(crate) const RETRY_TIMEOUTS_MAX: u32 = 2;
 
-/// Members of one group, learners and both halves of a joint membership included.
+/// The maximum number of members of a group, including learners and both configurations of a joint
+/// membership.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Fixed bytes every entry counts for, over its payload.
+/// The fixed number of bytes that each entry counts for in addition to its payload.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 32;
 
 const _: () = assert!(

@@ -1,5 +1,8 @@
-//! The log in memory: the terms of every entry after the base, and the entries of its tail.
-//! It knows nothing of commit, durability or roles; who may cut or evict is decided by the callers.
+//! The in-memory log, which holds the term of every entry after the truncation point (the *base*), and the
+//! most recent entries in full.
+//!
+//! It knows nothing about commitment, durability or roles. The callers decide when entries may be removed or
+//! evicted.
 //!
 //! ```text
 //!   gone          known by term only         in memory
@@ -7,44 +10,51 @@
 //!     truncated                          cold             last
 //! ```
 //!
-//! What is in memory lies in the runs in which it came: a leader's proposals of one turn, a follower's append. Disk, peers and state
-//! machine mostly want just these, and share them: as a rule no entry is copied for any of them.
+//! Entries stay in the *runs* in which they arrived, such as a leader's proposals of one turn or an append
+//! that a follower received. The disk, the peers and the state machine mostly need exactly these runs, so
+//! they can usually share them without a copy.
+//!
+//! The *cost* of entries is their size in bytes according to `Entry::cost`. The log keeps running totals of
+//! it, so that size limits can be checked without reading entries.
 
 use crate::entries::Entries;
 use crate::limits::{MILESTONE_BYTES, RUN_BYTES_MAX};
 use crate::types::{Entry, EntryId, Index, Term};
 use std::collections::VecDeque;
 
-/// One replica's log. Indexes are contiguous and terms never fall (I2) by construction: `push` and `extend` assert it.
+/// The log of one replica. `push` and `extend` assert that indexes are contiguous and that terms never
+/// decrease (I2).
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     truncated: EntryId,
-    /// Where each term begins, after `truncated`.
+    /// The first index of each term after `truncated`.
     terms: VecDeque<Beginning>,
-    /// Entries up to here must be fetched; later ones are in `tail`, and then in `open`.
+    /// The last index that is not in memory and must be fetched. Later entries are in `tail`, followed by
+    /// `open`.
     cold: Index,
     tail: VecDeque<Run>,
-    /// Entries that came one by one, and will be a run.
+    /// Entries that were pushed individually and are not part of a run yet.
     open: Vec<Entry>,
-    /// Total cost of everything ever pushed up to and including `cold`, ...
+    /// The total cost of all entries ever appended, up to and including `cold`.
     cost_through_cold: u64,
-    /// ... and `last`.
+    /// The total cost of all entries ever appended, up to and including `last`.
     cost_through_last: u64,
-    /// The same total as of some entries that are not in memory, oldest first; those that are gone count as the base.
+    /// Samples of the total cost at some indexes that are not in memory, oldest first. Indexes before the
+    /// first sample use the total at the base.
     milestones: VecDeque<(Index, u64)>,
     cost_through_base: u64,
     last: EntryId,
 }
 
-/// Of a term.
+/// The first index of a term in the log.
 #[derive(Clone, Copy, Debug)]
 struct Beginning {
     first: Index,
     term: Term,
 }
 
-/// Entries as others share them, the last index, and the total of costs up to it: to look for a run touches no entries, which may be
-/// far from any cache.
+/// A shared slice of entries, with its last index and the total cost up to that index. These two are stored
+/// here so that searching for a run does not touch entries, which may not be in the CPU caches.
 #[derive(Clone, Debug)]
 struct Run {
     entries: Entries,
@@ -57,12 +67,12 @@ impl Run {
         Index(self.last.0 + 1 - self.entries.len() as u64)
     }
 
-    /// The entries `first..=last`, which are here.
+    /// Returns the entries `first..=last`, which must be in this run.
     fn part(&self, first: Index, last: Index) -> Entries {
         self.entries.part(first.0 - self.first().0, last.0 + 1 - first.0)
     }
 
-    /// What the entries after `after` cost.
+    /// Returns the cost of this run's entries after index `after`.
     fn cost_after(&self, after: Index) -> u64 {
         let count = usize::try_from(self.last.0 - after.0).expect("a part of a run");
         cost_of(&self.entries[self.entries.len() - count..])
@@ -74,7 +84,7 @@ fn cost_of(entries: &[Entry]) -> u64 {
 }
 
 impl Log {
-    /// An empty log that continues after `truncated`.
+    /// Creates an empty log that continues after `truncated`.
     pub(crate) fn new(truncated: EntryId) -> Log {
         Log {
             truncated,
@@ -90,22 +100,23 @@ impl Log {
         }
     }
 
-    /// The last entry that is gone.
+    /// Returns the ID of the last truncated entry.
     pub(crate) fn truncated(&self) -> EntryId {
         self.truncated
     }
 
-    /// The last index that is not in memory.
+    /// Returns the last index that is not in memory.
     pub(crate) fn cold(&self) -> Index {
         self.cold
     }
 
-    /// The last entry.
+    /// Returns the ID of the last entry.
     pub(crate) fn last(&self) -> EntryId {
         self.last
     }
 
-    /// The term at `index`; None when it is gone or not there yet. The base itself is known.
+    /// Returns the term at `index`, or `None` if the index is before the base or after the last entry. The
+    /// term of the base itself is known.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == self.last.index {
             return Some(self.last.term);
@@ -124,12 +135,13 @@ impl Log {
         Some(beginning.term)
     }
 
-    /// True when `id` names an entry of this log, its base, or index 0 of an untruncated one.
+    /// Returns `true` if `id` is an entry of this log or its base. The base of an untruncated log is index 0.
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
     }
 
-    /// So many entries will be pushed: of most groups, one.
+    /// Reserves space for `count` calls of `push`. The first reservation is exact, because most groups push
+    /// only one entry per turn.
     pub(crate) fn reserve(&mut self, count: usize) {
         match self.open.is_empty() {
             true => self.open.reserve_exact(count),
@@ -146,14 +158,14 @@ impl Log {
         }
     }
 
-    /// Appends the next entries, as a run of its own.
+    /// Appends the next entries as a separate run, without copying them.
     pub(crate) fn extend(&mut self, entries: Entries) {
         self.close();
         self.follow(&entries);
         self.push_run(entries);
     }
 
-    /// These entries come next: notes what must be known without looking at them.
+    /// Updates the terms, the total cost and the last ID for `entries`, which are about to be appended.
     fn follow(&mut self, entries: &[Entry]) {
         let (mut last, mut cost) = (self.last, self.cost_through_last);
         for entry in entries {
@@ -174,7 +186,7 @@ impl Log {
         (self.last, self.cost_through_last) = (last, cost);
     }
 
-    /// What came one by one is a run from now on.
+    /// Turns the individually pushed entries into a run.
     fn close(&mut self) {
         if !self.open.is_empty() {
             let entries = std::mem::take(&mut self.open).into();
@@ -224,7 +236,7 @@ impl Log {
         self.last = EntryId { term, index };
     }
 
-    /// Forgets everything up to `index`.
+    /// Removes all entries up to and including `index`, which becomes the new base.
     pub(crate) fn truncate(&mut self, index: Index) {
         let term = self
             .term(index)
@@ -245,7 +257,8 @@ impl Log {
         }
     }
 
-    /// Drops the entries up to `index` from memory; their terms stay. The room of a run comes back by halves.
+    /// Evicts the entries up to `index` from memory, but keeps their terms. A partly evicted run frees its
+    /// memory each time that at most half of it remains.
     pub(crate) fn evict_through(&mut self, index: Index) {
         self.close();
         while self.tail.front().is_some_and(|run| run.last <= index) {
@@ -259,14 +272,15 @@ impl Log {
         }
     }
 
-    /// These entries left memory, the next ones after `cold`. Milestones are less than `MILESTONE_BYTES` apart, or an entry.
+    /// Advances `cold` over `entries`, which were just evicted. Records a milestone at each entry that brings
+    /// the cost since the previous milestone to `MILESTONE_BYTES`.
     fn pass(&mut self, entries: &[Entry], last: Index, cost_through: u64) {
         let newest = self.milestones.back();
         let mut milestone = newest.map_or(self.cost_through_base, |(_, cost)| *cost);
         let mut cost = self.cost_through_cold;
         (self.cold, self.cost_through_cold) = (last, cost_through);
         if cost_through < milestone + MILESTONE_BYTES {
-            return; // as a rule, and without a look at the entries
+            return; // the common case, which does not touch the entries
         }
         for entry in entries {
             cost += entry.cost() as u64;
@@ -277,7 +291,8 @@ impl Log {
         }
     }
 
-    /// Drops entries from memory, oldest first, until at most `bytes_max` remain or `limit` is reached.
+    /// Evicts entries from memory, oldest first, until at most `bytes_max` bytes remain or index `limit` is
+    /// reached.
     pub(crate) fn evict(&mut self, limit: Index, bytes_max: u64) {
         let enough = self.cost_through_last.saturating_sub(bytes_max);
         if limit > self.cold && self.cost_through_cold < enough {
@@ -285,18 +300,18 @@ impl Log {
         }
     }
 
-    /// What the entries after `after` cost, up to and including `through`, as far as they are not gone. Where one of
-    /// the two is not in memory, this is wrong by less than `MILESTONE_BYTES` and an entry.
+    /// Returns the cost of the untruncated entries after `after`, up to and including `through`. If one of
+    /// the two indexes is not in memory, the error is less than `MILESTONE_BYTES` plus one entry.
     pub(crate) fn cost_between(&self, after: Index, through: Index) -> u64 {
         let base = self.truncated.index;
         self.cost_at(through.max(base)) - self.cost_at(after.max(base))
     }
 
-    /// The least index behind which the entries up to `through` cost at most `bytes`. Where it is not in memory,
-    /// they cost less than that, by less than `MILESTONE_BYTES` and an entry.
+    /// Returns the lowest index such that the entries after it, up to `through`, cost at most `bytes`. If
+    /// that index is not in memory, the result may keep less, by up to `MILESTONE_BYTES` plus one entry.
     pub(crate) fn keeping(&self, bytes: u64, through: Index) -> Index {
         if self.cost_through_last - self.cost_through_base <= bytes {
-            return self.truncated.index; // as a rule, and without a look at the entries
+            return self.truncated.index; // the common case, which does not touch the entries
         }
         let enough = self.cost_at(through).saturating_sub(bytes);
         if enough <= self.cost_through_base {
@@ -310,7 +325,8 @@ impl Log {
         found.min(through)
     }
 
-    /// The first entry in memory up to which everything costs at least `cost`; the last one, if none.
+    /// Returns the first index in memory at which the total cost reaches `cost`, or the last index if there
+    /// is none.
     fn index_at(&self, cost: u64) -> Index {
         let run = self.tail.partition_point(|run| run.cost_through < cost);
         let before = run.checked_sub(1).map(|before| self.tail[before].cost_through);
@@ -323,7 +339,8 @@ impl Log {
         found.map_or(self.last.index, |entry| entry.id.index)
     }
 
-    /// What everything up to `index` costs: exactly if the entry after it is in memory or not there yet.
+    /// Returns the total cost of the entries up to `index`. The result is exact if the next entry is in
+    /// memory or does not exist yet.
     pub(crate) fn cost_at(&self, index: Index) -> u64 {
         if index == self.last.index {
             return self.cost_through_last;
@@ -342,23 +359,24 @@ impl Log {
         milestone.unwrap_or(self.cost_through_base)
     }
 
-    /// What everything up to the last entry costs.
+    /// Returns the total cost of all entries up to the last one.
     pub(crate) fn cost_through_last(&self) -> u64 {
         self.cost_through_last
     }
 
-    /// What the entries in memory cost.
+    /// Returns the cost of the entries that are in memory.
     pub(crate) fn bytes_in_memory(&self) -> u64 {
         self.cost_through_last - self.cost_through_cold
     }
 
-    /// Every entry in memory.
+    /// Returns all entries that are in memory.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn tail(&self) -> impl Iterator<Item = &Entry> {
         self.tail.iter().flat_map(|run| &run.entries).chain(&self.open)
     }
 
-    /// Returns the entries behind `after` without copying them. Returns none if the first of them is not in memory.
+    /// Returns the entries after index `after` without copying them. Returns no entries if the first one is
+    /// not in memory.
     pub(crate) fn after(&self, after: Index) -> impl Iterator<Item = &Entry> {
         let from = self.tail.partition_point(|run| run.last <= after);
         let runs = self.tail.range(from..).map(|run| &run.entries[..]);
@@ -368,7 +386,7 @@ impl Log {
             .flat_map(move |run| &run[run.partition_point(|entry| entry.id.index <= after)..])
     }
 
-    /// The entries `first..=last`, which must be in memory.
+    /// Returns the entries `first..=last`, which must be in memory.
     pub(crate) fn slice(&mut self, first: Index, last: Index) -> Entries {
         assert!(
             first > self.cold,
@@ -384,8 +402,9 @@ impl Log {
         }
     }
 
-    /// Copies entries of several runs, from the one at `from` on. Where they are whole, and not too large together, they are one run from
-    /// now on, and whoever wants the same ones shares it.
+    /// Copies the entries `first..=last` from several runs, starting with the run at position `from`. If they
+    /// cover whole runs and are small enough, the copy replaces those runs, so that later requests for the
+    /// same entries share it.
     fn join(&mut self, from: usize, first: Index, last: Index) -> Entries {
         let upto = self.tail.partition_point(|run| run.last < last);
         let mut entries =
@@ -407,18 +426,20 @@ impl Log {
         entries
     }
 
-    /// As `slice`, but stops after `bytes_max`; at least one entry.
+    /// Returns the longest prefix of `first..=last` that costs at most `bytes_max`, but at least one entry.
+    /// The entries must be in memory.
     pub(crate) fn batch(&mut self, first: Index, last: Index, bytes_max: u64) -> Entries {
         let most = self.cost_at(first.previous()).saturating_add(bytes_max);
         if self.cost_through_last <= most || self.cost_at(last) <= most {
             return self.slice(first, last);
         }
-        let after = self.index_at(most + 1); // the first that does not fit
+        let after = self.index_at(most + 1); // the first entry that does not fit
         self.slice(first, first.max(after.previous()))
     }
 
-    /// The last entry at or before `at.index` whose term is at most `at.term`: where two logs may still
-    /// agree. Below the base nothing is known and the question itself is returned.
+    /// Returns the last entry at or before `at.index` whose term is at most `at.term`, which is the last
+    /// position where two logs may match. If `at` is before the base, nothing is known about it, so `at`
+    /// itself is returned.
     pub(crate) fn last_not_after(&self, at: EntryId) -> EntryId {
         if at.index < self.truncated.index {
             return at;
@@ -437,7 +458,7 @@ impl Log {
         self.truncated
     }
 
-    /// True when the parts fit together; O(1).
+    /// Returns `true` if the log's fields are consistent with each other. Runs in O(1).
     pub(crate) fn is_consistent(&self) -> bool {
         let closed = self.tail.back().map_or(self.cold, |run| run.last);
         self.truncated.index <= self.cold
@@ -452,7 +473,7 @@ impl Log {
                 .is_none_or(|beginning| beginning.term == self.last.term)
     }
 
-    /// The run of an entry in memory; None: it is in `open`.
+    /// Returns the run that contains the in-memory entry at `index`, or `None` if the entry is in `open`.
     fn run_of(&self, index: Index) -> Option<&Run> {
         let newest = self.tail.back()?;
         match newest.first() <= index {

@@ -1,5 +1,7 @@
-//! Which membership is in force, and how the leader changes it. In force is the last one in the log, committed
-//! or not (Raft §6); it is rolled back with the log. Tallies over memberships are in `quorum.rs`.
+//! Tracks the effective membership, and implements membership changes at the leader.
+//!
+//! The effective membership is the last one in the log, whether or not it is committed (Raft §6). It is
+//! rolled back together with the log. Quorum calculations are in `quorum.rs`.
 //!
 //! ```text
 //!              change voters                    committed
@@ -8,9 +10,9 @@
 //!      +-----------------------> simple
 //! ```
 //!
-//! Voters change by way of a joint membership only, even one at a time: the single-step algorithm needs rules
-//! of its own to be safe, and moving a replica with it passes through a group of an even size. A new member is a
-//! learner first, so that an empty log never counts for anything.
+//! Voters change only through a joint membership, even if only one changes. The single-step algorithm needs
+//! extra rules to be safe, and moving a replica with it passes through an even number of voters. A new member
+//! starts as a learner, so that an empty log never counts towards a quorum.
 
 use crate::bugs::{self, Bug};
 use crate::limits::MEMBERS_MAX;
@@ -22,21 +24,23 @@ use crate::role::{Leader, Role};
 use crate::types::{Entry, Index, Membership, NodeId, Payload, ReplicaId};
 use std::collections::BTreeSet;
 
-/// What becomes of one replica. A change is a list of these, each about another replica, made all at once.
+/// A change to one member. A membership change is a list of these, each for a different replica, that take
+/// effect together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Becomes a learner. The id was never a member before; the node has no member of the group.
+    /// Adds a replica as a learner. The ID must never have been a member, and the node must not host another
+    /// member of the group.
     Add(ReplicaId, NodeId),
-    /// A learner that has caught up becomes a voter.
+    /// Promotes a learner that has caught up to a voter.
     Promote(ReplicaId),
-    /// A voter becomes a learner.
+    /// Demotes a voter to a learner.
     Demote(ReplicaId),
-    /// A voter or learner leaves the group.
+    /// Removes a voter or learner from the group.
     Remove(ReplicaId),
 }
 
 impl MemberChange {
-    /// The replica it is about.
+    /// Returns the replica that the change applies to.
     pub fn replica(self) -> ReplicaId {
         match self {
             MemberChange::Add(id, _)
@@ -48,8 +52,18 @@ impl MemberChange {
 }
 
 impl Membership {
-    /// What follows from this simple membership by `changes`: joint if the voters change. The rules that need no
-    /// more than the memberships themselves are checked here.
+    /// Returns the membership that results from applying `changes` to this one. The result is joint if the
+    /// voters change.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeRefused::InFlight`] if this membership is joint. Also fails if the changes have no
+    /// effect, name a replica twice, do not fit the current members and their roles, or would leave no voters
+    /// or too many members. Conditions that depend on the leader's state are not checked here.
+    ///
+    /// # Panics
+    ///
+    /// May panic if this membership has a voter that is missing from `nodes`.
     pub fn changed(&self, changes: &[MemberChange]) -> Result<Membership, ChangeRefused> {
         if self.is_joint() {
             return Err(ChangeRefused::InFlight);
@@ -78,7 +92,7 @@ impl Membership {
         Ok(next)
     }
 
-    /// The joint membership without its outgoing half.
+    /// Returns the simple membership that follows this joint one, by dropping the outgoing configuration.
     pub fn left(&self) -> Membership {
         let mut next = self.clone();
         next.outgoing.clear();
@@ -88,7 +102,7 @@ impl Membership {
         next
     }
 
-    /// True when a leader may append this one after `before` (I9).
+    /// Returns `true` if a leader may append this membership directly after `before` (I9).
     pub fn may_follow(&self, before: &Membership) -> bool {
         if before.is_joint() {
             *self == before.left()
@@ -133,25 +147,27 @@ impl Membership {
         Ok(())
     }
 
-    /// Where those live who are named only by the outgoing half of `next`.
+    /// Returns the outgoing voters of `next` with their nodes, including those that the change removes.
     fn outgoing_nodes(&self, next: &Membership) -> Vec<(ReplicaId, NodeId)> {
         let outgoing = next.outgoing.iter();
         outgoing.map(|id| (*id, self.nodes[id])).collect()
     }
 }
 
-/// The memberships of one log.
+/// The history of the memberships in a log.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
-    /// Oldest first. Never empty: the first is the one as of the log's base.
+    /// Each membership with its log index, oldest first. Never empty, because the first element is the
+    /// membership as of the log's base.
     history: Vec<(Index, Membership)>,
-    /// Where the last one stands in the log, and who is in it.
+    /// The log index of the effective membership.
     since: Index,
     members: Members,
 }
 
-/// A membership as every message and every write needs it. One line of memory or two, not the nodes of four trees: with
-/// thousands of groups, most of what they touch is in no cache.
+/// A compact copy of a membership, for the lookups that every message and write needs. It occupies one or two
+/// cache lines instead of the nodes of four trees. This matters because with thousands of groups, most of
+/// their data is not in the CPU caches.
 #[derive(Clone, Debug)]
 pub(crate) struct Members(Box<[Member]>);
 
@@ -159,9 +175,9 @@ pub(crate) struct Members(Box<[Member]>);
 pub(crate) struct Member {
     pub(crate) id: ReplicaId,
     pub(crate) node: NodeId,
-    /// A voter of the incoming half, or of the only one.
+    /// Whether the member is a voter of the incoming configuration, or of a simple membership.
     pub(crate) is_incoming: bool,
-    /// A voter of the outgoing half.
+    /// Whether the member is a voter of the outgoing configuration.
     pub(crate) is_outgoing: bool,
 }
 
@@ -187,7 +203,7 @@ impl Members {
 }
 
 impl Memberships {
-    /// The membership as of `base`.
+    /// Creates a history that starts with `membership` at index `base`.
     pub(crate) fn new(base: Index, membership: Membership) -> Memberships {
         Memberships {
             since: base,
@@ -196,47 +212,47 @@ impl Memberships {
         }
     }
 
-    /// The last membership is another one.
+    /// Updates `since` and `members` after the effective membership has changed.
     fn refresh_members(&mut self) {
         let (since, membership) = self.history.last().expect("the base membership stays");
         self.since = *since;
         self.members = Members::of(membership);
     }
 
-    /// Who is in the membership in force.
+    /// Returns the members of the effective membership.
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
-    /// A member's part in it.
+    /// Returns the node and role of `id` in the effective membership.
     pub(crate) fn member(&self, id: ReplicaId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// A voter of either half of it.
+    /// Returns `true` if `id` is an incoming or outgoing voter of the effective membership.
     pub(crate) fn is_voter(&self, id: ReplicaId) -> bool {
         self.member(id)
             .is_some_and(|member| member.is_incoming || member.is_outgoing)
     }
 
-    /// The membership in force.
+    /// Returns the effective membership, which is the last one in the log.
     pub(crate) fn effective(&self) -> &Membership {
         &self.history.last().expect("the base membership stays").1
     }
 
-    /// Where the membership in force stands in the log.
+    /// Returns the log index of the effective membership.
     pub(crate) fn effective_since(&self) -> Index {
         self.since
     }
 
-    /// The membership that was in force at `index`, which is not truncated.
+    /// Returns the membership that was effective at `index`, which must not be truncated.
     pub(crate) fn at(&self, index: Index) -> &Membership {
         let mut older = self.history.iter().rev();
         let found = older.find(|(since, _)| *since <= index);
         &found.unwrap_or(&self.history[0]).1
     }
 
-    /// An entry was appended; true when it changed the membership.
+    /// Records an appended entry. Returns `true` if it changed the membership.
     #[inline]
     pub(crate) fn on_appended(&mut self, entry: &Entry) -> bool {
         match &entry.payload {
@@ -253,7 +269,7 @@ impl Memberships {
         self.refresh_members();
     }
 
-    /// The log was cut from `first` on.
+    /// Discards the memberships at and after index `first`, because those entries were removed from the log.
     pub(crate) fn roll_back(&mut self, first: Index) {
         while self.history.len() > 1 && self.history.last().is_some_and(|(index, _)| *index >= first) {
             self.history.pop();
@@ -261,7 +277,8 @@ impl Memberships {
         }
     }
 
-    /// The log up to `base` is gone.
+    /// Discards the memberships that were superseded at or before `base`, because the log was truncated up to
+    /// there.
     pub(crate) fn truncate(&mut self, base: Index) {
         let covered = self
             .history
@@ -272,9 +289,9 @@ impl Memberships {
     }
 }
 
-/// The leader's part.
+/// Membership changes at the leader.
 impl Replica {
-    /// Appends the membership that follows from `changes`, or says why not.
+    /// Validates `changes`, appends the resulting membership and returns its index.
     pub(crate) fn begin_change(&mut self, changes: &[MemberChange]) -> Result<Index, Refused> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refused::NotLeader(self.leader()));
@@ -291,8 +308,9 @@ impl Replica {
         leader: &Leader,
         changes: &[MemberChange],
     ) -> Result<Membership, ChangeRefused> {
-        // Without an entry of its own committed, a leader cannot know which memberships its predecessors
-        // committed: two leaders could change the same one into two that share no majority (Raft-dev, 2015).
+        // Until it has committed an entry of its own term, a leader cannot know which memberships its
+        // predecessors committed. Two leaders could then change the same membership into two whose majorities
+        // do not overlap (Raft-dev, 2015).
         if self.marks.commit < leader.first && !bugs::is_on(Bug::ChangeBeforeFirstCommit) {
             return Err(ChangeRefused::TermNotCommitted);
         }
@@ -306,7 +324,7 @@ impl Replica {
         if let Some(behind) = promoted.find(|id| !self.has_caught_up(leader, **id)) {
             return Err(ChangeRefused::Behind(*behind));
         }
-        // Else the change would stop the group, or could never be completed.
+        // A majority of the new voters must be active, or the change would block the group or never complete.
         let is_active = |id| {
             id == self.id
                 || leader
@@ -320,13 +338,14 @@ impl Replica {
         }
     }
 
-    /// It acknowledged something in this term, and answered within an election timeout.
+    /// Returns `true` if `peer` has acknowledged an entry in this term, and has responded within an election
+    /// timeout.
     fn is_active(&self, peer: &Peer) -> bool {
         peer.matched > Index(0) && self.now - peer.heard < self.options.election_timeout_max
     }
 
-    /// It takes entries as they come, and what it lacks of the committed ones fits into its window: counting on
-    /// it does not stop the group.
+    /// Returns `true` if entries are pipelined to learner `id`, and the committed entries that it lacks fit
+    /// in its in-flight window. Promoting such a learner does not stall the group.
     fn has_caught_up(&self, leader: &Leader, id: ReplicaId) -> bool {
         let commit = self.marks.commit;
         let lacks = |peer: &Peer| self.log.cost_between(peer.matched.min(commit), commit);
@@ -349,15 +368,15 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.sends_due = true;
         }
-        // A smaller quorum may have echoed already what a larger one had not (raft-rs #345).
+        // The new quorum may be smaller, and may already have confirmed the pending reads (raft-rs #345).
         if !bugs::is_on(Bug::ReadsForgottenByChange) {
             self.confirm_reads();
         }
         index
     }
 
-    /// A joint membership that is committed is left at once, by whoever leads. Not while leadership is handed
-    /// over: the target must hold our last entry.
+    /// Leaves a joint membership as soon as it is committed, no matter which leader proposed it. This waits
+    /// during a leadership transfer, because the target must have the leader's last entry.
     pub(crate) fn leave_joint(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let is_settled = self.memberships.effective_since() <= self.marks.commit;
@@ -368,8 +387,8 @@ impl Replica {
         }
     }
 
-    /// A leader whose own removal is committed has finished. It names a successor, or the group would wait for
-    /// an election timeout.
+    /// Steps down if this leader's own removal or demotion is committed. It asks a successor to campaign, so
+    /// that the group does not wait for an election timeout.
     pub(crate) fn leave_if_removed(&mut self) {
         let is_settled = self.memberships.effective_since() <= self.marks.commit;
         let stays = bugs::is_on(Bug::RemovedLeaderStays);

@@ -1,5 +1,6 @@
-//! What replicas of one group say to each other: one variant per kind, each with its own fields.
-//! The byte form lives in multiraft's wire module; the text form in `describe.rs`.
+//! The messages that the replicas of a group exchange.
+//!
+//! The binary encoding is in multiraft's `wire` module, and the text form is in `describe.rs`.
 
 use crate::entries::Entries;
 use crate::types::{EntryId, Index, ReplicaId, Round, Term};
@@ -8,116 +9,125 @@ use std::time::Duration;
 /// A message with its sender, receiver and the sender's term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The replica that says it.
+    /// The sending replica.
     pub from: ReplicaId,
-    /// The replica it is for.
+    /// The receiving replica.
     pub to: ReplicaId,
-    /// The sender's term. In `PreVote` and in a granted `PreVoteReply`: the term the candidate would campaign
-    /// in.
+    /// The sender's term. In `PreVote` and in a granted `PreVoteReply`, this is instead the term in which the
+    /// candidate would campaign.
     pub term: Term,
-    /// What is said.
+    /// The message itself.
     pub message: Message,
 }
 
 impl Envelope {
-    /// False.
-    #[deprecated(note = "has no effect: a replica is told of every acknowledgement")]
+    /// Always returns `false`.
+    #[deprecated(note = "has no effect: a replica processes every acknowledgement")]
     pub fn is_needless(&self, _settled: Option<EntryId>) -> bool {
         false
     }
 }
 
-/// Everything one replica can say to another.
+/// A Raft message from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Would you vote for me? Asked without raising the term (thesis §9.6).
+    /// Asks whether the receiver would vote for the sender, without incrementing the term (thesis §9.6).
     PreVote {
-        /// The candidate's last entry.
+        /// The ID of the candidate's last log entry.
         last: EntryId,
     },
-    /// The answer to `PreVote`.
+    /// The response to `PreVote`.
     PreVoteReply {
-        /// Whether it would.
+        /// Whether the sender would vote for the candidate.
         granted: bool,
     },
-    /// Vote for me (Raft §5.2).
+    /// Requests the receiver's vote (Raft §5.2).
     Vote {
-        /// The candidate's last entry.
+        /// The ID of the candidate's last log entry.
         last: EntryId,
-        /// The leader itself asked for this campaign, so stickiness does not apply (thesis §4.2.3).
+        /// Whether the leader requested this campaign as part of a leadership transfer. If so, leader
+        /// stickiness does not apply (thesis §4.2.3).
         transfer: bool,
     },
-    /// The answer to `Vote`. A grant leaves only after it is durable (I1).
+    /// The response to `Vote`. A granted vote is sent only after it is durable (I1).
     VoteReply {
-        /// Whether the vote was given.
+        /// Whether the sender voted for the candidate.
         granted: bool,
     },
-    /// Entries that follow `previous` (Raft §5.3). Empty: a probe.
+    /// Replicates the entries that follow `previous` (Raft §5.3). An append without entries probes whether
+    /// the follower has `previous`.
     Append {
-        /// The entry before the first.
+        /// The ID of the entry that precedes `entries` in the leader's log.
         previous: EntryId,
-        /// Contiguous, from `previous.index + 1`.
+        /// Consecutive entries, starting at `previous.index + 1`.
         entries: Entries,
         /// The leader's commit index.
         commit: Index,
-        /// Durable on every member, as far as the leader knows: nobody needs the log up to here any more.
+        /// The last index that the leader knows to be durable on every member. No member needs to be sent the
+        /// log up to this index.
         replicated: Index,
     },
-    /// The answer to `Append`. A match leaves only after the entries are durable (I8).
+    /// The response to `Append`. A match is sent only after the entries are durable (I8).
     AppendReply(AppendOutcome),
-    /// I lead; are you there?
+    /// Asserts the sender's leadership and checks that the receiver is alive.
     Heartbeat {
-        /// The leader's commit index, never past what this follower is known to hold.
+        /// The leader's commit index, capped at the last entry that this follower is known to have.
         commit: Index,
-        /// As in `Append`.
+        /// The last index that the leader knows to be durable on every member.
         replicated: Index,
-        /// The round of contact it belongs to; echoed.
+        /// The heartbeat's round number, which the response echoes.
         round: Round,
-        /// Nothing is pending, and you have all: rest. The host lets this pass only from a node that it watches; see
+        /// Asks the follower to quiesce, because the group is idle and the follower has the whole log. The
+        /// host must clear this flag unless it monitors the sender's node. See
         /// [`Replica::on_support`](crate::Replica::on_support).
         rest: bool,
     },
-    /// The answer to `Heartbeat`.
+    /// The response to `Heartbeat`.
     HeartbeatReply {
-        /// The round it answers.
+        /// The round number of the heartbeat that this message responds to.
         round: Round,
-        /// The last index that is durable here and known to match the leader's log in this term.
+        /// The last index that is durable at the follower and known to match the leader's log in this term.
         matched: Index,
-        /// Its sender supports nobody else for this long after the heartbeat came. Zero: no pledge. Whole
-        /// milliseconds on the wire.
+        /// The lease promise: for this long after the heartbeat arrived, the follower supports no other
+        /// candidate. Zero means no promise. It is encoded in whole milliseconds.
         pledge: Duration,
-        /// Its sender rests: it will not campaign unless its host loses the leader's node. Passed on as `rest` is.
+        /// Whether the follower is quiescent, so that it will not campaign unless its host loses contact with
+        /// the leader's node. The host must clear this flag unless it monitors the sender's node.
         rests: bool,
     },
-    /// A follower's reads wait: which index must they see?
+    /// Asks the leader for the index that a follower must apply before it serves its pending reads.
     ReadIndex {
-        /// Its sender's number for the question; never used again, not even after a restart.
+        /// The follower's ID for this request. It is never reused, even after a restart.
         request: u64,
     },
-    /// The answer to `ReadIndex`: a quorum confirmed the leader after the question came.
+    /// The response to `ReadIndex`. It is sent once a quorum has confirmed the leader after the request
+    /// arrived.
     ReadIndexReply {
-        /// The question.
+        /// The ID of the request that this message responds to.
         request: u64,
-        /// What was committed then.
+        /// The index that the reads must see. It covers every entry that was committed when the request
+        /// arrived.
         index: Index,
     },
-    /// Campaign now, in the term after the envelope's: leadership is yours to take (thesis §3.10).
+    /// Transfers leadership by asking the receiver to campaign at once, in the term after the envelope's
+    /// (thesis §3.10).
     TimeoutNow,
 }
 
-/// How an `Append` was received.
+/// A follower's result of processing an `Append`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// The log matches the leader's up to here, durably.
+    /// The follower's log durably matches the leader's up to `index`.
     Matched {
         /// The last matching durable index.
         index: Index,
     },
-    /// The log has no entry `previous`.
+    /// The follower's log does not contain the append's `previous` entry.
     Rejected {
-        /// The index that did not match. 0: not even the state before the first entry is there, a snapshot is needed.
+        /// The index that did not match. 0 means that the follower lacks even the initial state, so it needs
+        /// a snapshot.
         previous: Index,
-        /// The last entry that may match: the leader continues from there (Raft §5.3, end).
+        /// The follower's last entry that may match. The leader retries from there (end of Raft §5.3).
         hint: EntryId,
     },
 }

@@ -1,43 +1,50 @@
-//! The knobs of one replica, checked once. Limits that relate to each other are asserted here.
+//! The configuration of a replica, and the validation of its values.
 
 use std::time::Duration;
 
-/// How a replica behaves. All replicas of a group should agree on the timeouts.
+/// The configuration of a replica. All replicas of a group should use the same timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Shortest silence after which a follower asks for votes. Also how long it stays loyal to a leader it
-    /// heard.
+    /// The shortest time without a message from the leader after which a follower campaigns. A follower also
+    /// ignores other candidates for this long after each message from its leader.
     pub election_timeout_min: Duration,
-    /// Longest; each wait is drawn from `min..max` (Raft §5.2).
+    /// The upper bound of the election timeout. Each timeout is drawn at random from `min..max` (Raft §5.2).
     pub election_timeout_max: Duration,
-    /// A leader contacts each peer at least this often.
+    /// The longest interval between a leader's heartbeats to each peer.
     pub heartbeat_interval: Duration,
-    /// Followers pledge, with every answer to a heartbeat, to support nobody else for `election_timeout_min`, and
-    /// leaders serve lease reads while a quorum is pledged. The host's clock must count suspended time.
+    /// Enables leader leases. With each heartbeat response, a follower promises to support no other candidate
+    /// for `election_timeout_min`. The leader serves lease reads while it holds such promises from a quorum.
+    /// The host's clock must keep counting while the machine is suspended.
     pub leases: bool,
-    /// The longest `election_timeout_min` that the group ever had together with leases, for hosts that change either of them: a voter that
-    /// restarts may have pledged itself for that long, and neither votes nor campaigns meanwhile. None: neither ever changes.
+    /// The longest lease promise that a replica may have made, which is the largest `election_timeout_min`
+    /// that the group has ever used with leases on. A restarted voter neither votes nor campaigns for this
+    /// long. Use `None` if neither `leases` nor `election_timeout_min` ever changes.
     pub pledge_max: Option<Duration>,
-    /// How much faster or slower than true time any clock of the group may run. Leases end that much earlier.
+    /// The maximum rate, in percent, by which any clock in the group may run faster or slower than real time.
+    /// Leases are shortened accordingly.
     pub clock_drift_percent: u32,
-    /// Groups in which nothing is pending fall silent: see [`Replica::on_support`](crate::Replica::on_support), which the
-    /// host must call then. Members that do not agree on this one only keep each other awake.
+    /// Enables quiescence, in which idle groups stop sending heartbeats. The host must then call
+    /// [`Replica::on_support`](crate::Replica::on_support). If members disagree on this option, the only
+    /// effect is that the group stays active.
     pub rests: bool,
-    /// Waits this much longer than others before it campaigns: a hint that they should lead rather. Nobody
-    /// depends on it.
+    /// An extra delay before this replica campaigns, so that other replicas are more likely to lead. This is
+    /// only a hint, and correctness does not depend on it.
     pub campaign_delay: Duration,
-    /// Most bytes of entries in one append (one entry may exceed it).
+    /// The maximum size of the entries in one append, in bytes. A single entry may exceed it.
     pub append_bytes_max: usize,
-    /// Most bytes of entries in flight to one peer.
+    /// The maximum size of the entries in flight to one peer, in bytes.
     pub inflight_bytes_max: usize,
-    /// Most appends in flight to one peer.
+    /// The maximum number of appends in flight to one peer.
     pub inflight_messages_max: usize,
-    /// Proposals are refused while this many bytes are uncommitted (one entry may exceed it).
+    /// The size of uncommitted entries, in bytes, at which a leader starts to reject proposals. A single
+    /// entry may exceed it.
     pub uncommitted_bytes_max: usize,
-    /// Entries kept in memory after they are applied and durable, as long as a member lacks them, in bytes; others are fetched.
+    /// The maximum size, in bytes, of applied and durable entries that stay in memory because a member lacks
+    /// them. Older entries are fetched from the host when needed.
     pub tail_bytes_max: usize,
-    /// Bytes of checkpointed entries that are kept for members that do not hold them yet; beyond that the log is cut, oldest
-    /// first, and they need a snapshot. More than is written while a snapshot travels, or another one must follow it.
+    /// The maximum size, in bytes, of checkpointed entries that the log keeps for lagging members. Beyond it,
+    /// the oldest entries are truncated, and those members need a snapshot. Set it higher than the amount
+    /// written during a snapshot transfer, or each snapshot must be followed by another.
     pub kept_bytes_max: u64,
 }
 
@@ -63,12 +70,16 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks the relations between the knobs; the text says which one is broken and how to mend it.
+    /// Validates the options.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that describes the first violated constraint.
     pub fn check(&self) -> Result<(), String> {
         self.faults().next().map_or(Ok(()), |text| Err(text.to_owned()))
     }
 
-    /// Every relation that is broken.
+    /// Returns a message for each constraint that the options violate.
     pub fn faults(&self) -> impl Iterator<Item = &'static str> + use<> {
         let rules = [
             (
@@ -102,7 +113,8 @@ impl Options {
             .map(|(_, text)| text)
     }
 
-    /// How long a voter may be pledged when it restarts.
+    /// Returns how long a restarted voter may still be bound by a lease promise that it made before the
+    /// restart.
     pub(crate) fn silence(&self) -> Duration {
         let usual = if self.leases {
             self.election_timeout_min
@@ -112,8 +124,9 @@ impl Options {
         self.pledge_max.unwrap_or_default().max(usual)
     }
 
-    /// How long a leader may count on a pledge of `pledged`, from the moment its heartbeat left: the shortest
-    /// time by our clock that any follower's clock may take for it.
+    /// Returns how long a leader may rely on a promise of length `pledged`, counted from when it sent the
+    /// heartbeat. This is the shortest time on the leader's clock in which the promise can expire on a
+    /// follower's clock.
     pub(crate) fn lease_of(&self, pledged: Duration) -> Duration {
         let drift = self.clock_drift_percent;
         pledged.min(self.election_timeout_min) * (100 - drift) / (100 + drift)

@@ -1,4 +1,4 @@
-//! What a leader knows of one peer, and what it may send next.
+//! The leader's replication state for one peer, which decides what to send to it next.
 //!
 //! ```text
 //!            matched                     next entry truncated
@@ -8,10 +8,11 @@
 //!     | rejected            <------------------------------------------+
 //! ```
 //!
-//! A timeout never makes the leader send entries again, because a slow link or a slow disk looks the same as a loss.
-//! Instead the leader sends a *loss check*: an empty append that follows the last entry in flight. Appends do not
-//! overtake each other, so the peer acknowledges the check if everything arrived, and rejects it otherwise. The leader
-//! then resends from the position in the rejection. A network that reorders appends only causes needless copies.
+//! A timeout never makes the leader send entries again, because a slow link or a slow disk looks the same as
+//! a loss. Instead the leader sends a *loss check*: an empty append that follows the last entry in flight.
+//! Appends do not overtake each other, so the peer acknowledges the check if everything arrived, and rejects
+//! it otherwise. The leader then resends from the position in the rejection. A network that reorders appends
+//! only causes needless copies.
 
 use crate::bugs::{self, Bug, ExtraBug};
 use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX};
@@ -22,74 +23,79 @@ use crate::types::{Index, Instant, ReplicaId, Round};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A leader's view of one other member. `matched < next` always (I10).
+/// The leader's replication state for one other member. `matched < next` always holds (I10).
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) id: ReplicaId,
-    /// Its log is durable and equal to ours up to here.
+    /// The last index up to which the peer's log is durable and matches the leader's.
     pub(crate) matched: Index,
     /// The next index to send.
     pub(crate) next: Index,
-    /// When it last answered in this term, or when it became a peer.
+    /// The time of the peer's last response in this term, or the time at which the leader began to track it.
     pub(crate) heard: Instant,
-    /// The last round it echoed.
+    /// The latest heartbeat round that the peer has responded to.
     pub(crate) round: Round,
-    /// Until then, by our clock, it supports nobody else.
+    /// The time, on the leader's clock, until which the peer has promised to support no other candidate.
     pub(crate) pledged: Instant,
     pub(crate) progress: Progress,
-    /// The first index of an outstanding fetch for it.
+    /// The first index of the pending log fetch for this peer, if any.
     pub(crate) fetching: Option<Index>,
-    /// It said that it has no state: it needs a snapshot, wherever our log begins.
+    /// Whether the peer reported that it has no state. It then needs a snapshot even if the leader's log is
+    /// complete.
     pub(crate) is_stateless: bool,
-    /// The round in which it said that it rests, and what it held.
+    /// The heartbeat round in which the peer reported that it is quiescent, and its matched index at that
+    /// time.
     pub(crate) rested: (Round, Index),
-    /// The host does not hear its node.
+    /// Whether the host has reported the peer's node as unreachable.
     pub(crate) is_lost: bool,
-    /// The host has no room for appends to this peer: see [`Replica::defer_appends`](crate::Replica::defer_appends).
+    /// Whether the host has no capacity for appends to this peer. See
+    /// [`Replica::defer_appends`](crate::Replica::defer_appends).
     pub(crate) is_deferred: bool,
-    /// The last index and the bytes of the unanswered probe, if it carries entries.
+    /// The last index and the size in bytes of the unacknowledged probe, if it carries entries.
     probed: Option<(Index, u64)>,
-    /// How many timeouts have passed since the peer last responded to an append. Each one doubles the next timeout.
+    /// The number of timeouts since the peer last responded to an append. Each one doubles the next timeout.
     retries: u32,
-    /// A loss check must be sent after this index.
+    /// The index after which a loss check (an empty append) must be sent, if one is due.
     check_due: Option<Index>,
 }
 
-/// How entries are sent to a peer.
+/// The mode in which the leader sends entries to a peer.
 #[derive(Clone, Debug)]
 pub(crate) enum Progress {
-    /// Where the logs agree is unknown: one append at a time.
+    /// The leader does not know where the logs match, so it sends one append at a time.
     Probe {
-        /// When the unanswered one left.
+        /// The time at which the unacknowledged probe was sent, if there is one.
         sent: Option<Instant>,
     },
-    /// The logs agree up to `matched`: appends are pipelined.
+    /// The logs match up to `matched`, so appends are pipelined.
     Replicate(Inflight),
-    /// The log it needs is gone: it gets a snapshot.
+    /// The peer needs a snapshot, because the entries that it needs are truncated or it has no state.
     Snapshot(Shipment),
 }
 
-/// How far a peer's snapshot is.
+/// The state of a snapshot transfer to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shipment {
-    /// The host was asked to send it.
+    /// The host was asked to send the snapshot.
     Ordered(OrderId),
-    /// It did not arrive. Another one is ordered when the peer shows a sign of life, but not at once.
+    /// The transfer failed. The leader orders another snapshot when the peer responds to a heartbeat, but
+    /// waits at least an election timeout.
     Failed {
-        /// When we heard.
+        /// The time at which the host reported the failure.
         since: Instant,
     },
 }
 
-/// The unanswered appends of one peer.
+/// The unacknowledged appends to one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Inflight {
-    /// The last index and the bytes of each, oldest first.
+    /// The last index and the size in bytes of each append, oldest first.
     sent: VecDeque<(Index, u64)>,
     bytes: u64,
-    /// Since when nothing was acknowledged while something was unanswered.
+    /// The time since which appends have been in flight without any acknowledgement.
     waiting_since: Instant,
-    /// The host reported that it dropped some of these appends. The peer would reject any that follow the gap.
+    /// Whether the host reported that it dropped some of these appends. The peer would reject any that follow
+    /// the gap.
     is_suspect: bool,
 }
 
@@ -107,7 +113,7 @@ impl Inflight {
         self.sent.is_empty()
     }
 
-    /// True when nothing more may leave before an acknowledgement.
+    /// Returns `true` if no more appends may be sent until the peer acknowledges some.
     pub(crate) fn is_full(&self, options: &Options) -> bool {
         self.is_suspect
             || self.sent.len() >= options.inflight_messages_max
@@ -141,23 +147,24 @@ impl Inflight {
     }
 }
 
-/// What to do next for a peer.
+/// The leader's next action for a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextSend {
-    /// Nothing now.
+    /// Send nothing for now.
     Wait,
-    /// Entries from `next` on, or an empty probe.
+    /// Send the entries from `next` on, or an empty probe.
     Append,
-    /// A loss check: an empty append after this index.
+    /// Send a loss check, which is an empty append after this index.
     Check(Index),
-    /// They must be read from the host's store first.
+    /// Ask the host to read the next entries, because they are not in memory.
     Fetch,
-    /// They are gone.
+    /// Order a snapshot, because the next entries are truncated or the peer has no state.
     Snapshot,
 }
 
 impl Peer {
-    /// A peer whose log is assumed to equal ours up to `last`, until it says otherwise.
+    /// Creates the state for a peer whose log is assumed to match the leader's up to `last`, until it rejects
+    /// an append.
     pub(crate) fn new(id: ReplicaId, last: Index, now: Instant) -> Peer {
         Peer {
             id,
@@ -207,7 +214,8 @@ impl Peer {
         if !may_send || self.is_deferred || self.fetching.is_some() {
             NextSend::Wait
         } else if self.is_stateless || self.next <= log.truncated().index {
-            // A snapshot for somebody who does not answer would hold the place of one that is taken.
+            // Order no snapshot for an unresponsive peer, because it would occupy a transfer slot that
+            // another peer could use.
             match now - self.heard < options.election_timeout_max {
                 true => NextSend::Snapshot,
                 false => NextSend::Wait,
@@ -233,7 +241,7 @@ impl Peer {
         self.check_due = None;
     }
 
-    /// Records that the append after `previous`, and all later ones, did not leave the host.
+    /// Records that the host did not send the append after `previous`, or any later one.
     pub(crate) fn defer(&mut self, previous: Index) {
         (self.is_deferred, self.check_due) = (true, None);
         match &mut self.progress {
@@ -247,7 +255,7 @@ impl Peer {
         }
     }
 
-    /// An append with entries up to `last` (none: an empty probe) left.
+    /// Records that an append with entries up to `last` was sent. `last` is `None` for an empty probe.
     pub(crate) fn on_sent(&mut self, now: Instant, last: Option<Index>, bytes: u64) {
         match &mut self.progress {
             Progress::Probe { sent } => {
@@ -264,7 +272,8 @@ impl Peer {
         }
     }
 
-    /// It holds our log up to `index`, durably. True when that is news.
+    /// Records that the peer durably has the leader's log up to `index`. Returns `true` if `matched`
+    /// advanced.
     pub(crate) fn on_matched(&mut self, now: Instant, index: Index) -> bool {
         let news = index > self.matched;
         self.matched = self.matched.max(index);
@@ -282,7 +291,7 @@ impl Peer {
                 }
                 self.next = self.next.max(self.matched.next());
             }
-            // Only an answer to this probe, or better, ends it.
+            // Probing only stops when the peer acknowledges this probe or a later index.
             Progress::Probe { .. } if ends_probe => self.replicate(now),
             Progress::Probe { .. } | Progress::Snapshot(_) => {
                 self.next = self.next.max(self.matched.next());
@@ -291,11 +300,11 @@ impl Peer {
         news
     }
 
-    /// It has no entry `previous`, or another one; `guess` is the last of ours that it may have.
-    /// False when the answer is stale.
+    /// Handles the peer's rejection of the append after `previous`. `guess` is the last index of the leader's
+    /// log that the peer may have. Returns `false` if the rejection is stale.
     pub(crate) fn on_rejected(&mut self, previous: Index, guess: Index) -> bool {
         let current = match &self.progress {
-            // The answer to a message that was overtaken: it has acknowledged more since.
+            // The rejection is stale if the peer has acknowledged that index since.
             Progress::Replicate(_) => previous > self.matched,
             Progress::Probe { .. } => {
                 let answers_check = self.retries > 0 && self.last_in_flight() == Some(previous);
@@ -313,9 +322,13 @@ impl Peer {
         current
     }
 
-    /// It rejects an append after `previous`, or says that it has no state (0). It cannot, if it had confirmed that much: then its disk
-    /// went back. None: it had not, or that was said before it did. Where probes are sent nothing is on its way that is older,
-    /// as a rule; should that be wrong, it will confirm the same again.
+    /// Detects that the peer has lost entries, when it rejects the append after `previous` or reports that it
+    /// has no state (index 0). If it had acknowledged that index, its disk was rolled back, so this resets
+    /// `matched` and returns the old value.
+    ///
+    /// Returns `None` if the peer had not acknowledged the index, or if the rejection may predate the
+    /// acknowledgement. Only responses to probes count, because older messages are normally not in flight
+    /// then. If one is, the peer simply acknowledges the same entries again.
     pub(crate) fn forget(&mut self, previous: Index) -> Option<Index> {
         let is_answer = previous.next() == self.next || previous == Index(0);
         let is_probed = matches!(self.progress, Progress::Probe { .. });
@@ -323,20 +336,22 @@ impl Peer {
         (lost && !bugs::is_on(Bug::RejectionOfConfirmedIgnored)).then(|| std::mem::take(&mut self.matched))
     }
 
-    /// It has no state. False when it has had one since.
+    /// Handles the peer's report that it has no state. Returns `false` if the report is stale, because the
+    /// peer has acknowledged entries or a snapshot is already being sent.
     pub(crate) fn on_stateless(&mut self) -> bool {
         let is_news = self.matched == Index(0) && !matches!(self.progress, Progress::Snapshot(_));
         if is_news && !self.is_stateless {
             self.probe(Index(1));
             self.is_stateless = true;
         } else if matches!(self.progress, Progress::Replicate(_)) && self.retries > 0 {
-            // This may be the response to a loss check. A probe shows whether the peer lost its state (`forget`).
+            // This may be the response to a loss check. A probe shows whether the peer lost its state
+            // (`forget`).
             self.probe(self.matched.next());
         }
         is_news
     }
 
-    /// Goes back to one append at a time, from `next`.
+    /// Switches to probing, with one append at a time, starting at `next`.
     pub(crate) fn probe(&mut self, next: Index) {
         self.next = next.max(self.matched.next());
         self.enter(Progress::Probe { sent: None });
@@ -344,24 +359,27 @@ impl Peer {
 
     fn replicate(&mut self, now: Instant) {
         self.next = self.matched.next();
-        // A fetch of the entries that are still the next ones must not be ordered twice.
+        // Keep a pending fetch of the entries that are still the next ones, so that they are not fetched
+        // twice.
         let fetching = self.fetching.filter(|first| *first == self.next);
         self.enter(Progress::Replicate(Inflight::new(now)));
         self.fetching = fetching;
     }
 
-    /// Changes the way of sending, and forgets what was in flight.
+    /// Changes the replication mode, and forgets what was in flight.
     fn enter(&mut self, progress: Progress) {
         self.progress = progress;
         (self.fetching, self.probed) = (None, None);
         (self.retries, self.check_due) = (0, None);
     }
 
-    /// Looks for lost appends after the peer reported, in response to a heartbeat, that it holds our log up to
-    /// `matched`. Our log begins after `base`. A peer that does not respond to heartbeats receives no retries.
+    /// Looks for lost appends after the peer reported, in a heartbeat response, that it has the leader's log
+    /// up to `matched`. The leader's log starts after `base`. A peer that does not respond to heartbeats
+    /// receives no retries.
     ///
-    /// A probe times out after a heartbeat interval, and pipelined appends after the shortest election timeout. A gap
-    /// in the middle of the pipeline needs no timeout, because the peer rejects the append that follows it.
+    /// A probe times out after a heartbeat interval, and pipelined appends after the shortest election
+    /// timeout. A gap in the middle of the pipeline needs no timeout, because the peer rejects the append
+    /// that follows it.
     pub(crate) fn recover_lost(&mut self, now: Instant, matched: Index, base: Index, options: &Options) {
         let longest = options.election_timeout_max.saturating_mul(RETRY_TIMEOUTS_MAX);
         let factor = 2_u32.saturating_pow(self.retries);
@@ -384,7 +402,8 @@ impl Peer {
                     self.retry(!has_restarted, self.matched.next(), base);
                 }
             }
-            // It restarted and does not know any more how far its log is ours: an empty probe tells it.
+            // The peer restarted and does not know how far its log matches the leader's. An empty probe
+            // restores that.
             Progress::Replicate(_) if matched < self.matched => self.probe(self.matched.next()),
             Progress::Snapshot(Shipment::Failed { since })
                 if now - *since >= options.election_timeout_max =>
@@ -395,7 +414,8 @@ impl Peer {
         }
     }
 
-    /// Handles a timeout: sends a loss check if `prefers_check` and the log still allows it, else probes from `next`.
+    /// Handles a timeout. Schedules a loss check if `prefers_check` is set and the last entry in flight is
+    /// not truncated. Otherwise probes from `next`.
     fn retry(&mut self, prefers_check: bool, next: Index, base: Index) {
         let retries = self.retries.saturating_add(1);
         let may_check = prefers_check && !bugs::is_extra_on(ExtraBug::TimeoutResendsEntries);
@@ -417,7 +437,8 @@ impl Peer {
         }
     }
 
-    /// Its log reaches beyond our base without the snapshot, or with it: whichever way, it needs none any more.
+    /// Switches from snapshot mode to probing if the peer's log reaches the leader's `base`, whether or not
+    /// the snapshot got it there.
     pub(crate) fn leave_snapshot(&mut self, base: Index) {
         let has_log = !self.is_stateless && self.next > base;
         if matches!(self.progress, Progress::Snapshot(_)) && has_log {
@@ -425,7 +446,8 @@ impl Peer {
         }
     }
 
-    /// The host is done with this order. When the peer took the snapshot, its log goes on from there.
+    /// Handles the result of a snapshot order. If the peer installed the snapshot, replication continues
+    /// after index `taken`.
     pub(crate) fn on_snapshot_sent(&mut self, now: Instant, order: OrderId, taken: Option<Index>) {
         if !self.awaits(order) {
             return;
@@ -433,7 +455,8 @@ impl Peer {
         match taken {
             Some(index) => {
                 self.is_stateless = false;
-                // Its own answer is on its way, too; without it, the next sign of life asks.
+                // The peer's own acknowledgement is in flight too, so treat the probe as sent. If that is
+                // lost, a later heartbeat response triggers a probe.
                 self.probe(index.next());
                 self.progress = Progress::Probe { sent: Some(now) };
             }
@@ -441,7 +464,7 @@ impl Peer {
         }
     }
 
-    /// True while this order is wanted.
+    /// Returns `true` if the peer is still waiting for the snapshot of `order`.
     pub(crate) fn awaits(&self, order: OrderId) -> bool {
         matches!(self.progress, Progress::Snapshot(Shipment::Ordered(ordered)) if ordered == order)
     }

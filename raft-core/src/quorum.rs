@@ -1,5 +1,7 @@
-//! Pure arithmetic of majorities: what has a majority reached, and has a vote been won. A joint membership needs a majority of
-//! each half; old and new voters are never counted together (Raft §6).
+//! Quorum calculations: the highest value that a majority has reached, and the result of an election.
+//!
+//! A joint membership needs a majority of each configuration. Old and new voters are never counted together
+//! (Raft §6).
 
 use crate::bugs::{self, Bug};
 use crate::limits::VOTERS_INLINE;
@@ -7,23 +9,24 @@ use crate::membership::{Member, Members};
 use crate::types::{Membership, ReplicaId};
 use std::collections::BTreeSet;
 
-/// How many of `voters` make a majority.
+/// Returns the size of a majority of `voters` voters.
 pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// How an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Enough grants in every half.
+    /// A majority of every configuration granted its vote.
     Won,
-    /// Some half can no longer reach a majority.
+    /// Too many voters of one configuration have rejected the candidate for it to reach a majority.
     Lost,
-    /// Neither yet.
+    /// The election is neither won nor lost yet.
     Pending,
 }
 
-/// The greatest value that a majority of every half has reached. None without voters: nothing is ever agreed.
+/// Returns the highest value that a majority of every configuration has reached, or `None` if there are no
+/// voters.
 pub(crate) fn agreed<T: Ord + Copy + Default>(
     members: &Members,
     value: impl Fn(ReplicaId) -> T,
@@ -64,7 +67,8 @@ fn agreed_by<T: Ord + Copy + Default>(
     Some(values[count - majority(count)])
 }
 
-/// How an election stands, given each voter's answer if it has one.
+/// Returns the state of an election. `answer` returns each voter's response, or `None` if it has not
+/// responded.
 pub(crate) fn outcome(membership: &Membership, answer: impl Fn(ReplicaId) -> Option<bool>) -> Outcome {
     let incoming = outcome_of(&membership.voters, &answer);
     if !membership.is_joint() {
@@ -91,7 +95,7 @@ fn outcome_of(voters: &BTreeSet<ReplicaId>, answer: impl Fn(ReplicaId) -> Option
     }
 }
 
-/// True when `replica` alone is a majority of every half.
+/// Returns `true` if `replica` alone is a majority of every configuration.
 pub(crate) fn is_sole_voter(membership: &Membership, replica: ReplicaId) -> bool {
     let alone = |voters: &BTreeSet<ReplicaId>| voters.len() == 1 && voters.contains(&replica);
     alone(&membership.voters) && (!membership.is_joint() || alone(&membership.outgoing))

@@ -1,15 +1,16 @@
-//! Linearizable reads without a log entry, and reads that may be a little old.
+//! Reads that need no log entry, either linearizable or with bounded staleness.
 //!
-//! * **Confirmed** (thesis §6.4, "ReadIndex"): a read may be served from the state at the commit index of its
-//!   arrival, once a round of heartbeats that left after it was answered by a quorum. All reads that wait join
-//!   the next round; one round is in flight at a time.
-//! * **By lease**: as long as a quorum is pledged to the leader, nobody else can lead, and no round is needed.
-//!   A pledge is counted from the moment its heartbeat left, and shortened by what the clocks may drift.
-//! * **At a follower**: it asks the leader for an index and serves the read from its own state. All reads that
-//!   wait share one question. A question that is not answered is asked anew, with another number, when the
-//!   leader is heard.
-//! * **Within a bound**: what was confirmed at some moment says what the state must hold to be no older than
-//!   that moment. No clock of another replica is involved.
+//! * **Confirmed reads** (thesis §6.4, "ReadIndex"). The leader notes its commit index when a read arrives.
+//!   The read may be served at that index once a quorum has responded to a round of heartbeats that was sent
+//!   after its arrival. All waiting reads share the next round, and one round is in flight at a time.
+//! * **Lease reads.** While a quorum has promised to support no other candidate, no other replica can lead,
+//!   so no round is needed. The leader counts each promise from when it sent the heartbeat, and shortens it
+//!   by the allowed clock drift.
+//! * **Follower reads.** A follower asks the leader for an index, and serves the read from its own state. All
+//!   waiting reads share one request. If the response is overdue when the next heartbeat arrives, the
+//!   follower repeats the request with a new ID.
+//! * **Bounded staleness.** An index that was confirmed at some time gives a state that is no older than that
+//!   time. The replica only uses its own clock for this.
 
 use crate::bugs::{self, Bug};
 use crate::limits::ROUNDS_REMEMBERED;
@@ -23,30 +24,32 @@ use crate::types::{Index, Instant, ReadId, ReplicaId, Round};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What a read asks for.
+/// The consistency that a read requires, and where it may be served.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum ReadPolicy {
-    /// Linearizable, at the leader, confirmed by a quorum after the read arrived.
+    /// A linearizable read at the leader, which a quorum confirms after the read arrives.
     #[default]
     Confirmed,
-    /// Linearizable, at the leader, as long as no clock of the group drifts more than
-    /// `Options::clock_drift_percent`: by the leader's lease, or confirmed if it has none.
+    /// A linearizable read at the leader that relies on its lease, or on confirmation by a quorum if it has
+    /// none. It is only linearizable if no clock in the group drifts by more than
+    /// `Options::clock_drift_percent`.
     Lease,
-    /// Linearizable, here, whoever leads.
+    /// A linearizable read at this replica, whether or not it is the leader.
     Here,
-    /// Here, and no older than this: sees whatever was committed that long before it arrived.
+    /// A read at this replica with bounded staleness. It sees every entry that was committed at least this
+    /// long before it arrived.
     Within(Duration),
 }
 
-/// A leader's reads, its own and its followers'.
+/// The pending reads at a leader, from both its own host and its followers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Waiting>,
     flight: Option<Flight>,
 }
 
-/// A read that must see `index`.
+/// A pending read that must see the log up to `index`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiting {
     reader: Reader,
@@ -56,7 +59,7 @@ pub(crate) struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
     Host(ReadId),
-    /// A follower and the number of its question.
+    /// A follower, with the ID of its `ReadIndex` request.
     Follower(ReplicaId, u64),
 }
 
@@ -67,13 +70,13 @@ struct Flight {
 }
 
 impl Reads {
-    /// A read arrived when the commit index was `index`.
+    /// Queues a read from the local host that must see the log up to `index`.
     pub(crate) fn add(&mut self, read: ReadId, index: Index) {
         let reader = Reader::Host(read);
         self.waiting.push(Waiting { reader, index });
     }
 
-    /// A follower asked. A newer question of the same follower takes the place of an older one.
+    /// Queues a follower's `ReadIndex` request. It replaces any queued request from the same follower.
     fn add_for(&mut self, follower: ReplicaId, request: u64, index: Index) {
         let is_older =
             |waiting: &Waiting| matches!(waiting.reader, Reader::Follower(id, _) if id == follower);
@@ -82,17 +85,17 @@ impl Reads {
         self.waiting.push(Waiting { reader, index });
     }
 
-    /// Nobody waits.
+    /// Returns `true` if no read is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.flight.is_none() && self.waiting.is_empty()
     }
 
-    /// True when the next round should leave.
+    /// Returns `true` if reads are waiting and no round is in flight, so that a new round should be sent.
     pub(crate) fn is_round_due(&self) -> bool {
         self.flight.is_none() && !self.waiting.is_empty()
     }
 
-    /// All waiting reads join `round`.
+    /// Assigns all waiting reads to `round`.
     fn start(&mut self, round: Round) {
         assert!(self.flight.is_none(), "one round of reads is in flight at a time");
         self.flight = Some(Flight {
@@ -101,7 +104,7 @@ impl Reads {
         });
     }
 
-    /// A quorum echoed `round`: the reads that it confirms.
+    /// Removes and returns the reads that are confirmed by a quorum's response to `round`.
     fn confirm(&mut self, round: Round) -> Vec<Waiting> {
         match self.flight.take_if(|flight| flight.round <= round) {
             Some(flight) => flight.reads,
@@ -109,12 +112,13 @@ impl Reads {
         }
     }
 
-    /// No round is needed: the waiting reads.
+    /// Removes and returns the reads that are not assigned to a round.
     fn take_waiting(&mut self) -> Vec<Waiting> {
         std::mem::take(&mut self.waiting)
     }
 
-    /// Leadership is over: every read of our own host that was not granted. Followers notice by themselves.
+    /// Removes all reads when leadership is lost, and returns those of the local host. Followers notice the
+    /// change by themselves.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = ReadId> + use<> {
         let flight = self.flight.take().map(|flight| flight.reads).unwrap_or_default();
         let all = flight.into_iter().chain(self.take_waiting());
@@ -125,7 +129,7 @@ impl Reads {
     }
 }
 
-/// When a leader's last rounds of contact left.
+/// The send times of a leader's most recent heartbeat rounds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rounds {
     sent: VecDeque<(Round, Instant)>,
@@ -139,22 +143,23 @@ impl Rounds {
         self.sent.push_back((round, now));
     }
 
-    /// When `round`, or the last one before it that is remembered, left.
+    /// Returns the send time of `round`, or of the latest earlier round that is remembered.
     pub(crate) fn left_at(&self, round: Round) -> Option<Instant> {
         let mut newest_first = self.sent.iter().rev();
         newest_first.find(|(sent, _)| *sent <= round).map(|(_, at)| *at)
     }
 }
 
-/// The reads of a replica that does not lead.
+/// The pending reads of a follower, which asks the leader for a read index.
 #[derive(Clone, Debug)]
 pub(crate) struct Asking {
-    /// The number of the last question. Begins at random: an answer to a question of an earlier life must not
-    /// pass for one to ours (etcd #20418).
+    /// The ID of the last `ReadIndex` request. It starts at a random value, so that a response to a request
+    /// from before a restart is not mistaken for a current one (etcd #20418).
     number: u64,
     waiting: Vec<ReadId>,
     flight: Option<Question>,
-    /// What the state must hold to be no older than that moment.
+    /// The send time and resulting index of the latest successful request. A state that has applied this
+    /// index is no older than this time.
     known: Option<(Instant, Index)>,
 }
 
@@ -178,17 +183,18 @@ impl Asking {
         }
     }
 
-    /// True when a question should leave.
+    /// Returns `true` if reads are waiting and no request is in flight, so that one should be sent.
     pub(crate) fn is_due(&self) -> bool {
         self.flight.is_none() && !self.waiting.is_empty()
     }
 
-    /// True while some read waits for the leader's answer.
+    /// Returns `true` if any read is waiting for a read index from the leader.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.flight.is_some() || !self.waiting.is_empty()
     }
 
-    /// The next question, for every read that waits or whose question seems lost.
+    /// Starts a new request and returns its ID. It covers the waiting reads, and those of an earlier request
+    /// that seems lost.
     fn ask(&mut self, now: Instant) -> u64 {
         self.number += 1;
         let mut reads = self.flight.take().map(|flight| flight.reads).unwrap_or_default();
@@ -207,13 +213,14 @@ impl Asking {
     }
 }
 
-/// At the leader.
+/// Reads at the leader.
 impl Replica {
     pub(crate) fn add_read(&mut self, read: ReadId, policy: ReadPolicy) -> Result<(), Refused> {
         let Role::Leader(leader) = &mut self.role else {
             return self.add_read_here(read, policy);
         };
-        // Everything committed before this term is before its first entry, known to us as committed or not.
+        // Entries committed in earlier terms all precede this term's first entry, even if this leader does
+        // not know yet that they are committed.
         let index = self.marks.commit.max(leader.first);
         let is_early = bugs::is_on(Bug::ReadBeforeFirstCommit);
         let index = if is_early { self.marks.commit } else { index };
@@ -255,7 +262,8 @@ impl Replica {
         }
     }
 
-    /// Waiting reads leave with one round; a sole voter needs none.
+    /// Starts to confirm the waiting reads. A leader sends one round of heartbeats, unless it is the sole
+    /// voter. A follower sends one `ReadIndex` request.
     pub(crate) fn start_reads(&mut self) {
         if !self.are_reads_due() {
             return;
@@ -277,7 +285,7 @@ impl Replica {
         }
     }
 
-    /// Grants the reads of the round in flight when a quorum echoed it or a later one.
+    /// Grants the reads of the round in flight, if a quorum has responded to that round or a later one.
     pub(crate) fn confirm_reads(&mut self) {
         let is_in_flight =
             |role: &Role| matches!(role, Role::Leader(leader) if leader.reads.flight.is_some());
@@ -291,7 +299,7 @@ impl Replica {
         }
     }
 
-    /// The last round that a quorum echoed.
+    /// Returns the latest heartbeat round that a quorum has responded to.
     fn confirmed_round(&self) -> Round {
         let Role::Leader(leader) = &self.role else {
             return Round(0);
@@ -301,7 +309,7 @@ impl Replica {
         quorum::agreed(self.memberships.members(), echoed).unwrap_or_default()
     }
 
-    /// When we were certainly the leader, and the only one.
+    /// Returns the latest time at which this replica was certainly the only leader.
     fn confirmed_at(&self) -> Option<Instant> {
         if quorum::is_sole_voter(self.memberships.effective(), self.id) {
             return Some(self.now);
@@ -312,8 +320,9 @@ impl Replica {
         leader.rounds.left_at(self.confirmed_round())
     }
 
-    /// Until when a quorum supports nobody else; `Instant(0)` without a lease. A leader that told another to
-    /// campaign has none for the rest of its term: its followers' pledges do not hold against that one.
+    /// Returns the time at which the lease expires, or `Instant(0)` if there is none. A leader that has asked
+    /// another replica to campaign has no lease for the remainder of its term, because its followers'
+    /// promises do not apply to that campaign.
     pub(crate) fn lease_end(&self) -> Instant {
         let Role::Leader(leader) = &self.role else {
             return Instant(0);
@@ -321,7 +330,7 @@ impl Replica {
         if !self.options.leases || leader.is_lease_given_up {
             return Instant(0);
         }
-        // We support nobody else as long as we lead.
+        // The leader itself supports no other candidate for as long as it leads.
         let own = (self.id, Instant(u64::MAX));
         let pledged = |id| leader.of_member(id, own, |peer| peer.pledged);
         quorum::agreed(self.memberships.members(), pledged).unwrap_or_default()
@@ -337,7 +346,7 @@ impl Replica {
     }
 }
 
-/// At a follower.
+/// Reads at a follower.
 impl Replica {
     fn add_read_here(&mut self, read: ReadId, policy: ReadPolicy) -> Result<(), Refused> {
         let refused = Err(Refused::NotLeader(self.leader()));
@@ -366,7 +375,8 @@ impl Replica {
         }
     }
 
-    /// The leader is heard: a question that it should have answered by now was lost.
+    /// Repeats a `ReadIndex` request that has had no response for a heartbeat interval. This is called when a
+    /// heartbeat arrives, so the leader is alive and the request or response was probably lost.
     pub(crate) fn ask_again(&mut self) {
         let patience = self.options.heartbeat_interval;
         let flight = &self.asking.flight;
@@ -389,7 +399,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Whoever led is not asked any more.
+    /// Rejects all reads that are waiting for a read index from the previous leader. `leader` is the new
+    /// leader, if known.
     pub(crate) fn refuse_asked(&mut self, leader: Option<ReplicaId>) {
         let refused = Refused::NotLeader(leader);
         let reads = self.asking.take_all().map(|read| (read, refused));

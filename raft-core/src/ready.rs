@@ -1,5 +1,7 @@
-//! The outputs: everything a replica asks of its host. Rule: after any number of inputs, and before the host
-//! waits again, call `ready` once and carry out what it says.
+//! The outputs of a replica: the actions that it asks its host to perform, its status, and its errors.
+//!
+//! After any number of inputs, and before it waits again, the host must call `ready` once and perform the
+//! actions in the result.
 
 use crate::entries::Entries;
 use crate::message::Envelope;
@@ -7,37 +9,40 @@ use crate::types::{EntryId, HardState, Index, Membership, ReadId, ReplicaId, Sta
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// What the host must do now. Dropping one loses votes and entries.
+/// The actions that the host must perform for a replica. Dropping a `Ready` loses votes and entries.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// May leave now; appends leave before our own fsync (thesis §10.2.1).
+    /// Messages that may be sent at once. A leader sends appends before its own fsync (thesis §10.2.1).
     pub messages: Vec<Envelope>,
-    /// Must become durable as one unit, in the order given.
+    /// A write to the log. It must become durable atomically, and in order with earlier writes.
     pub write: Option<LogWrite>,
-    /// Committed *and* durable here: apply in order. Starts one after the last range handed out, or after the last
-    /// applied entry if the host called `Replica::defer_committed`.
+    /// Entries to apply in order. They are committed *and* durable on this replica. They start after the last
+    /// entry that was handed out, or after the last applied entry if the host called
+    /// `Replica::defer_committed`.
     pub committed: Entries,
-    /// Reads that may be served once the group has applied `index`.
+    /// Reads that may be served once the state machine has applied their `index`.
     pub reads: Vec<ReadGrant>,
-    /// Reads that will not be served here: ask the leader, if known.
+    /// Reads that this replica will not serve. Retry them at the leader, if it is known.
     pub reads_refused: Vec<(ReadId, Refused)>,
-    /// Cold entries that a lagging peer needs; the core never reads a disk.
+    /// Entries that the host must read from its log for lagging peers, because this crate never reads a disk.
     pub fetch: Vec<LogFetch>,
-    /// Peers whose next entry is truncated away here. The bytes of a snapshot travel beside Raft.
+    /// Snapshots to send to peers whose next entry has been truncated. The host transfers the data outside of
+    /// Raft.
     pub snapshots: Vec<SnapshotOrder>,
-    /// Orders of before that have become pointless: the peer caught up or left, or we do not lead any more.
+    /// Earlier snapshot orders that are cancelled, because the peer caught up or left, or because this
+    /// replica lost leadership.
     pub snapshots_cancelled: Vec<OrderId>,
-    /// The log up to here is needed by no one: the host may drop it.
+    /// The index up to which the host may delete the log.
     pub truncate: Option<Index>,
-    /// Who leads, when that changed.
+    /// The current leader, if it has changed.
     pub leadership: Option<LeadershipChange>,
-    /// Signs that a member forgot what it had promised: for the operator.
+    /// Evidence that a member has lost durable state. The host should report it to the operator.
     pub lapses: Vec<Lapse>,
 }
 
 impl Ready {
-    /// True when there is nothing to carry out.
+    /// Returns `true` if there is nothing for the host to do.
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
             && self.write.is_none()
@@ -53,215 +58,228 @@ impl Ready {
     }
 }
 
-/// A write and the messages that may leave only after it.
+/// A write to the log, with the messages that may be sent only after it is durable.
 #[derive(Debug, Default)]
 pub struct LogWrite {
-    /// Comes back in `on_durable`; grows by one.
+    /// The ID to pass to `on_durable`. It increases by one with each write.
     pub id: WriteId,
     /// The new term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// Takes the place of log and state, before the entries. The host reports the write durable only when the state
-    /// machine reflects the snapshot, and nothing that it applied before. Boxed: it is rare, and every write would be as
-    /// large as it.
+    /// A snapshot that replaces the log and the state, before `entries` are appended. The host may report the
+    /// write as durable only once the state machine reflects the snapshot, and nothing that it applied
+    /// earlier. It is boxed because it is rare and would otherwise enlarge every write.
     pub install: Option<Box<Snapshot>>,
-    /// New entries, contiguous. They replace everything at and after the first one's index.
+    /// Consecutive new entries. They replace all stored entries at and after the index of the first one.
     pub entries: Entries,
-    /// The commit index now; a mark the store keeps so that a restart can replay without asking anyone.
+    /// The current commit index. The host stores it so that a restarted replica can replay its log without
+    /// contacting a peer.
     pub commit: Index,
-    /// Vote requests and grants, acknowledgements of appends: only after the fsync. The host may send them before it calls
-    /// `on_durable`, as their answers may come before or after that call.
+    /// Messages to send only after the fsync: vote requests, granted votes and acknowledgements of appends.
+    /// The host may send them before it calls `on_durable`, because the replica accepts their responses both
+    /// before and after that call.
     pub then_send: Vec<Envelope>,
 }
 
-/// A read may be served once `applied >= index`. Leadership was confirmed after the read arrived (thesis
-/// §6.4).
+/// Permission to serve a batch of reads once `applied >= index`. Leadership was confirmed after the reads
+/// arrived (thesis §6.4), unless their policy allows a lease or stale data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadGrant {
-    /// The host's name for the batch of reads.
+    /// The host's ID for the batch of reads.
     pub read: ReadId,
-    /// The commit index when the read arrived.
+    /// The index that the reads must see, which is normally the commit index when they arrived.
     pub index: Index,
 }
 
-/// Entries a peer needs that are no longer in memory. Answer with `Replica::on_fetched`.
+/// A request to read entries that a peer needs and that are not in memory. Complete it with
+/// `Replica::on_fetched`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFetch {
-    /// The peer they are for.
+    /// The peer that needs the entries.
     pub peer: ReplicaId,
-    /// Which; the host may return a prefix.
+    /// The indexes to read. The host may return a prefix.
     pub range: RangeInclusive<Index>,
-    /// Stop after this many bytes of entries, but return at least one.
+    /// The host stops reading after this many bytes of entries, but returns at least one entry.
     pub bytes_max: usize,
 }
 
-/// Numbers the snapshots that one replica asks its host to send. Never reused while the process runs.
+/// The ID of a replica's request to send a snapshot. A replica never reuses one while the process runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OrderId(pub u64);
 
-/// A peer that needs a snapshot because the log it needs is gone. Answer with `Replica::on_snapshot_sent`, once, unless
-/// the order is cancelled before.
+/// A request to send a snapshot to a peer, because the entries that it needs are truncated. Complete it with
+/// one call of `Replica::on_snapshot_sent`, unless it is cancelled first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOrder {
-    /// Comes back in the answer.
+    /// The ID to pass to `Replica::on_snapshot_sent`.
     pub id: OrderId,
-    /// The peer.
+    /// The peer that needs the snapshot.
     pub peer: ReplicaId,
-    /// The term in which we lead: the receiver must know whose snapshot it is.
+    /// The leader's term, which the receiver needs to check that the snapshot comes from its current leader.
     pub term: Term,
-    /// The snapshot must reflect the log at least up to here: what follows is what our log still has.
+    /// The snapshot must cover the log at least up to this index, because the leader only has the entries
+    /// after it.
     pub at_least: Index,
 }
 
-/// How an ordered snapshot fared.
+/// The result of sending a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotOutcome {
-    /// The peer reflects the log up to here now, durably, be it with this snapshot or without it.
+    /// The peer durably covers the log up to this index, whether or not it needed the snapshot for that.
     Taken(Index),
-    /// It did not get there, or that is not known.
+    /// The snapshot did not arrive, or the result is unknown.
     Failed,
 }
 
-/// What a snapshot means to the log: everything up to `id` is in it.
+/// The Raft metadata of a snapshot, which covers all entries up to `id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The last entry that it reflects; committed.
+    /// The last entry that the snapshot covers. It is committed.
     pub id: EntryId,
     /// The membership as of `id`.
     pub membership: Membership,
 }
 
-/// Who leads now.
+/// A notification that the group's leader has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeadershipChange {
-    /// The term.
+    /// The replica's current term.
     pub term: Term,
-    /// Its leader, if known.
+    /// The leader of `term`, if known.
     pub leader: Option<ReplicaId>,
-    /// True when that is this replica.
+    /// Whether this replica is the leader.
     pub is_self: bool,
 }
 
-/// A sign that some member forgot what it had promised: its disk went back to an older state, or is another's. What it had
-/// acknowledged may have been counted, so writes that were answered may be lost. Each sign is reported once a term.
+/// A report that some member has lost durable state, because its disk was rolled back or replaced with
+/// another node's.
+///
+/// The member's acknowledgements may have counted towards a quorum, so acknowledged writes may be lost. Each
+/// piece of evidence is reported once per term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lapse {
-    /// Whose word shows it. It need not be the one that forgot, but for [`Sign::Rejects`].
+    /// The replica whose message revealed the loss. Except for [`Sign::Rejects`], this is not always the
+    /// replica that lost its state.
     pub member: ReplicaId,
-    /// The term in which it showed.
+    /// The term in which the loss was detected.
     pub term: Term,
-    /// What showed.
+    /// The evidence of the loss.
     pub sign: Sign,
 }
 
-/// What shows that some member forgot something.
+/// Evidence that some member has lost durable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sign {
-    /// The member does not hold the log up to here any more, and had confirmed it. It is sent again.
+    /// The member had acknowledged the log up to this index, but has since lost entries. The leader sends
+    /// them again.
     Rejects(Index),
-    /// The member leads a term that another one leads, too. Everybody goes on to the next term.
+    /// The member leads a term that already has another leader. The group moves on to the next term.
     SecondLeader,
-    /// The member leads, and its log contradicts what is committed here. This replica does not follow it.
+    /// The member is the leader, but its log conflicts with entries that this replica has committed. This
+    /// replica does not follow it.
     LacksCommitted,
-    /// The member says that it holds more of this leader's log than there is.
+    /// The member acknowledged entries beyond the end of this leader's log.
     HoldsMore,
-    /// The member leads, and sent entries that no log could hold in that order.
+    /// The member is the leader, and sent entries in an order that is impossible in a valid log.
     Disorder,
 }
 
-/// Why a request was not taken. Definite: nothing was proposed, it may be sent elsewhere.
+/// The reason why a request was rejected. Nothing was proposed, so it is safe to retry the request, also at
+/// another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Only the leader can; this is who leads, as far as known.
+    /// Only the leader can handle the request. Holds the current leader, if known.
     NotLeader(Option<ReplicaId>),
-    /// Uncommitted bytes passed `Options::uncommitted_bytes_max`; try again later.
+    /// The uncommitted entries have reached `Options::uncommitted_bytes_max`. Try again later.
     Overloaded,
-    /// The leader is handing leadership over.
+    /// A leadership transfer is in progress.
     Transferring,
-    /// Leadership can only be handed to a voter that stays one.
+    /// The target of a leadership transfer is not a voter, or is about to be removed or demoted.
     NotVoter,
-    /// The membership is not changed in this way, or not now.
+    /// The membership change is invalid, or not possible at the moment.
     Change(ChangeRefused),
 }
 
-/// Why a change of the membership was not proposed.
+/// The reason why a membership change was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRefused {
     /// The previous change is not committed or is still joint, or the group is being split. Try again later.
     InFlight,
     /// The leader has not committed an entry of its own term yet. Try again later.
     TermNotCommitted,
-    /// Of the voters there would be, no majority acknowledged anything lately: the group would stop.
+    /// No majority of the new voters has responded recently, so the change would make the group unavailable.
     QuorumInactive,
-    /// This learner lacks too much of the log to become a voter. Try again later.
+    /// This learner is too far behind to become a voter. Try again later.
     Behind(ReplicaId),
-    /// There would be no voter.
+    /// The change would leave the group without voters.
     NoVoters,
-    /// There would be more than `MEMBERS_MAX` members.
+    /// The group would have more than `MEMBERS_MAX` members.
     TooMany,
-    /// It would change nothing.
+    /// The change would have no effect.
     Nothing,
-    /// One change says two things about this replica.
+    /// The change names this replica more than once.
     NamedTwice(ReplicaId),
     /// This replica is not in the group.
     NoSuchMember(ReplicaId),
-    /// The replica to be added, or this one on the same node, is in the group already.
+    /// This replica is already a member, and has the same ID or node as the replica to be added.
     AlreadyMember(ReplicaId),
-    /// Only a learner can be promoted.
+    /// This replica cannot be promoted, because it is not a learner.
     NotLearner(ReplicaId),
-    /// Only a voter can be demoted.
+    /// This replica cannot be demoted, because it is not a voter.
     NotVoter(ReplicaId),
 }
 
-/// Why a message had no effect. Counted, never an error.
+/// The reason why a message or snapshot was ignored. The host may count these, but they are not failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Ignored {
-    /// From an older term.
+    /// The message is from an older term.
     StaleTerm,
-    /// Not for this replica.
+    /// The message is addressed to another replica, or claims to come from this one.
     WrongReplica,
-    /// From a replica that is not a member, with nothing to learn from it.
+    /// The sender is not a member, and the message contains no useful information.
     NotMember,
-    /// The current leader is in contact, so no campaign is supported (thesis §4.2.3).
+    /// The vote request was ignored because this replica is in contact with a leader, or bound by a lease
+    /// promise (thesis §4.2.3).
     LeaderInContact,
-    /// An answer to a question no longer asked.
+    /// The message responds to a request that is not pending.
     StaleReply,
-    /// A candidate's log is behind or it already voted: answered with a refusal.
+    /// The vote was denied, typically because the candidate's log is behind or this replica has already
+    /// voted. The candidate is sent a rejection.
     VoteRefused,
-    /// A snapshot that says nothing new: answered with how far we are.
+    /// The replica already has everything in the snapshot. The leader is sent the replica's position.
     KnownSnapshot,
-    /// A snapshot while another one is being installed.
+    /// The snapshot arrived while another one was being installed.
     Installing,
 }
 
-/// A replica's role, with what the host may want to show.
+/// The role of a replica, for display by the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum RoleKind {
-    /// Follows a leader, or waits for one.
+    /// The replica follows a leader, or waits for one.
     Follower,
-    /// Asks whether a campaign would succeed.
+    /// The replica is running a pre-vote to find out whether it could win an election.
     PreCandidate,
-    /// Asks for votes.
+    /// The replica is requesting votes.
     Candidate,
-    /// Leads.
+    /// The replica is the leader.
     Leader,
 }
 
-/// A replica's state at a glance.
+/// A summary of a replica's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Status {
-    /// This replica.
+    /// The replica's ID.
     pub id: ReplicaId,
-    /// Its role.
+    /// The replica's role.
     pub role: RoleKind,
-    /// Its term and vote.
+    /// The replica's term and vote.
     pub hard_state: HardState,
-    /// Who leads, if known.
+    /// The current leader, if known.
     pub leader: Option<ReplicaId>,
-    /// The last entry, durable or not.
+    /// The ID of the last log entry, which may not be durable yet.
     pub last: EntryId,
     /// The last durable index.
     pub durable: Index,
@@ -269,43 +287,45 @@ pub struct Status {
     pub commit: Index,
     /// The last applied index.
     pub applied: Index,
-    /// The log up to here is gone.
+    /// The index up to which the log has been truncated.
     pub truncated: Index,
-    /// The effective membership.
+    /// The effective membership, which may not be committed yet.
     pub membership: Membership,
-    /// For a leader: each other member, in id order.
+    /// The replication status of every other member, in ID order. Empty unless this replica is the leader.
     pub peers: Vec<PeerStatus>,
-    /// For a leader: how long ago, at its last input, it last heard a quorum. Zero for a sole voter.
+    /// The time between the leader's last contact with a quorum and its latest input. Zero for a sole voter,
+    /// and `None` unless this replica is the leader.
     pub since_quorum_contact: Option<Duration>,
 }
 
-/// What a leader knows of another member.
+/// The leader's view of the replication to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PeerStatus {
-    /// Which.
+    /// The peer's ID.
     pub id: ReplicaId,
-    /// The last index known durable there.
+    /// The last index known to be durable on the peer.
     pub matched: Index,
     /// The next index to send.
     pub next: Index,
-    /// How entries are sent to it.
+    /// The mode in which the leader sends entries to the peer.
     pub sending: Sending,
-    /// How long ago, at the leader's last input, it was last heard in this term, or became a peer.
+    /// The time between the peer's last response in this term and the leader's latest input. If the peer has
+    /// not responded, it is counted from when the leader began to track the peer.
     pub silent: Duration,
 }
 
-/// How entries are sent to a peer.
+/// The mode in which a leader sends entries to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Sending {
-    /// One append at a time, until it is known where the logs agree.
+    /// The leader sends one append at a time, until it finds where the logs match.
     Probe,
-    /// As they come, within the window.
+    /// The leader sends entries without waiting for responses, up to the in-flight limits.
     Pipeline,
-    /// The entries it needs are gone: it waits for a snapshot.
+    /// The peer is waiting for a snapshot, because the entries that it needs are truncated.
     Snapshot,
 }
 
-/// A proposal's stamp and payload; re-exported so that hosts name them once.
+/// The timestamp and payload of a proposal.
 pub type Proposal = (Stamp, bytes::Bytes);

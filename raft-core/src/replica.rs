@@ -1,5 +1,8 @@
-//! One replica: the public calls, dispatch by message and role, and the outputs. What the calls decide is in the modules
-//! `election`, `replication`, `following`, `read`, `shipping` and `installing`.
+//! The [`Replica`] type: its public methods, the dispatch of messages, and the assembly of its outputs.
+//!
+//! Inputs only change the replica's state and queue outputs. `ready` then turns everything that has
+//! accumulated into one batch for the host. The protocol logic is in the modules `election`, `replication`,
+//! `following`, `read`, `shipping` and `installing`.
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;
@@ -30,38 +33,39 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a replica is rebuilt from after a restart, or born with.
+/// The durable state from which a replica is created, either for the first time or after a restart.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
-    /// Its durable term and vote.
+    /// The durable term and vote.
     pub hard_state: HardState,
-    /// The log up to and including this entry is gone.
+    /// The last entry that has been truncated from the log.
     pub truncated: EntryId,
-    /// The membership as of `truncated`; memberships in `entries` follow on top.
+    /// The membership as of `truncated`. Membership entries in `entries` are applied on top of it.
     pub membership: Membership,
-    /// Every durable entry after `truncated`, contiguous.
+    /// All durable entries after `truncated`, without gaps.
     pub entries: Vec<Entry>,
-    /// The durable commit mark; at least `applied`.
+    /// The stored commit index. It must be at least `applied`.
     pub commit: Index,
-    /// The state machine already reflects the log up to here.
+    /// The last index that the state machine has applied.
     pub applied: Index,
-    /// The state up to here survives any crash without the log.
+    /// The last index whose effect on the state machine survives a crash without the log.
     pub checkpointed: Index,
 }
 
-/// One replica of one Raft group, sans-IO.
+/// One replica of a Raft group, as a state machine that performs no I/O.
 ///
-/// Calls come in four kinds:
+/// The host drives it with four kinds of calls, which the crate documentation describes:
 /// * inputs: `step`, `tick`, `tick_ahead`, `campaign`, `propose`, `propose_stamp`, `propose_change`, `read`,
 ///   `transfer_leadership`, `offer`, `install`, `truncate`, `unreachable`, `defer_appends`, `resume_appends`,
 ///   `defer_committed`, `resume_committed`, `limit_committed`
 /// * completions: `on_durable`, `on_applied`, `on_checkpointed`, `on_fetched`, `on_snapshot_sent`
 /// * outputs: `ready`, `deadline`
-/// * questions: `status`, `is_leader`, `leader`, `membership`
+/// * queries: `status`, `is_leader`, `leader`, `membership`
 ///
-/// Messages may be lost, duplicated and reordered; completions may not. A `now` before the last one counts as the last one.
+/// Messages may be lost, duplicated and reordered, but completions may not. A `now` that is earlier than the
+/// previous one is treated as the previous one.
 ///
-/// A group of one, and what its host does for it:
+/// This example is a complete host for a group with one member:
 ///
 /// ```
 /// use raft_core::{Instant, Membership, NodeId, Options, Payload, Replica, ReplicaId, Restored, Stamp};
@@ -95,54 +99,55 @@ pub struct Replica {
     pub(crate) id: ReplicaId,
     pub(crate) options: Arc<Options>,
     pub(crate) rng: Rng,
-    /// The time of the last call that told it.
+    /// The latest time that the host has passed in.
     pub(crate) now: Instant,
-    /// Term and vote as decided; durable or not.
+    /// The current term and vote, which may not be durable yet.
     pub(crate) hard: HardState,
     pub(crate) role: Role,
     pub(crate) log: Log,
     pub(crate) memberships: Memberships,
     pub(crate) writes: Writes,
     pub(crate) marks: Marks,
-    /// Until then it supports nobody but a leader that it answered, or may have answered before it restarted.
+    /// The time at which this replica's lease promise expires. Until then it supports no other candidate.
+    /// After a restart, this covers any promise that it may have made before.
     pub(crate) pledged_until: Instant,
     pub(crate) asking: Asking,
     pub(crate) outbox: Outbox,
     pub(crate) shipments: Shipments,
-    /// The snapshot that takes log and state's place, until that is durable.
+    /// The last index of the snapshot that is being installed, until the install is durable.
     pub(crate) installing: Option<Index>,
-    /// It takes no log before a snapshot: see `awaits_state`.
+    /// Whether the replica needs a snapshot before it accepts entries. See `awaits_state`.
     pub(crate) is_stateless: bool,
-    /// Whether its disk hangs.
+    /// The detector for a hung disk.
     pub(crate) patience: Patience,
-    /// It had confirmed its leader's log up to here, and lost it: see `lapses.rs`.
+    /// The last entry that this replica had acknowledged but has since lost. See `lapses.rs`.
     pub(crate) confirmed: EntryId,
-    /// Signs of lapses that were reported last.
+    /// The most recently reported state losses, which are not reported again.
     pub(crate) lapses: Vec<Lapse>,
     /// The term and leader last reported in `Ready`.
     pub(crate) reported: (Term, Option<ReplicaId>),
     pub(crate) checked: Checked,
 }
 
-/// How far the log has come on its way into the state (I3).
+/// The indexes that track the progress of entries from commit to checkpoint (I3).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Marks {
     pub(crate) commit: Index,
-    /// Handed out in `Ready.committed`.
+    /// The last index handed out in `Ready.committed`.
     pub(crate) handed: Index,
-    /// Nothing is handed out until the host calls `resume_committed`.
+    /// Whether committed entries are held back until the host calls `resume_committed`.
     pub(crate) is_deferred: bool,
-    /// The most entries that are handed out next time: see `limit_committed`.
+    /// The maximum number of entries in the next batch that is handed out. See `limit_committed`.
     pub(crate) next_count_max: Option<NonZeroU32>,
     pub(crate) applied: Index,
     pub(crate) checkpointed: Index,
-    /// Durable on every member, as far as known.
+    /// The last index known to be durable on every member.
     pub(crate) replicated: Index,
-    /// The host does not want the log up to here any more, whoever needs it.
+    /// The index up to which the host asked to truncate the log, even if a member still needs it.
     pub(crate) released: Index,
 }
 
-/// Outputs that wait for `ready`.
+/// The outputs that are queued for the next call of `ready`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) messages: Vec<Envelope>,
@@ -165,11 +170,16 @@ impl Outbox {
 }
 
 impl Replica {
-    /// Rebuilds a replica, as a follower that has heard nobody yet. Everything in `restored` is durable.
-    /// `seed` spreads election timeouts and numbers questions: replicas of a group need different ones, and so
-    /// does every start of a replica. A host of thousands gives them one `Arc` of options.
+    /// Creates a replica from its durable state. It starts as a follower without a leader.
     ///
-    /// Panics when `restored` contradicts itself: a store must not hand out a damaged log.
+    /// Everything in `restored` must be durable. `seed` randomizes election timeouts and the IDs of read
+    /// requests, so it must differ between the replicas of a group and between restarts. A host with many
+    /// replicas can share one `Arc` of options among them.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `options` fails [`Options::check`], or if `restored` is inconsistent. A store must never
+    /// return a damaged log.
     pub fn new(
         id: ReplicaId,
         restored: Restored,
@@ -245,7 +255,11 @@ impl Replica {
 
     // Inputs.
 
-    /// Takes a message from a peer. `Ignored` says why it had no effect: to be counted, never an error.
+    /// Processes a message from a peer.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the message was ignored. The host may count this, but it is not a failure.
     pub fn step(&mut self, now: Instant, message: Envelope) -> Result<(), Ignored> {
         self.advance_clock(now);
         let result = self.dispatch(message);
@@ -253,13 +267,14 @@ impl Replica {
         result
     }
 
-    /// Call when `deadline()` has passed. Harmless earlier.
+    /// Handles an expired timer. Call this when [`Replica::deadline`] has passed. An earlier call does no
+    /// harm.
     pub fn tick(&mut self, now: Instant) {
         self.advance_clock(now);
         if self.deadline().is_some_and(|deadline| deadline <= self.now) {
             match self.role {
                 Role::Leader(_) => self.tick_leader(),
-                // Who may not campaign waits only for whom it asked.
+                // A replica that cannot campaign only has a deadline for its pending reads, so reject them.
                 Role::Follower(_) if !self.may_campaign() => self.refuse_asked(None),
                 Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => self.begin_campaign(),
             }
@@ -267,8 +282,11 @@ impl Replica {
         self.check_input();
     }
 
-    /// As `tick`, and a leader whose next heartbeat is due within `ahead` sends it now: a host that is awake for one group
-    /// does so for others, and these wait together from then on. Never later, and so it wakes seldom.
+    /// Calls [`Replica::tick`], but first brings a leader's next heartbeat forward if it is due within
+    /// `ahead`.
+    ///
+    /// A host that wakes up for one group can call this for the others. Their heartbeats are then aligned, so
+    /// the host wakes up less often. A heartbeat is never delayed.
     pub fn tick_ahead(&mut self, now: Instant, ahead: Duration) {
         if let Role::Leader(leader) = &mut self.role
             && !leader.rests
@@ -279,9 +297,11 @@ impl Replica {
         self.tick(now);
     }
 
-    /// Campaigns now, without waiting for the election timeout and without asking first. For a group that is
-    /// known to have no leader, as when it is founded. A leader and a non-voter do nothing, nor does a replica
-    /// that is pledged to a leader, or whose disk hangs.
+    /// Starts an election at once, without waiting for the election timeout and without a pre-vote.
+    ///
+    /// Use this for a group that is known to have no leader, such as a new one. It does nothing if this
+    /// replica is the leader, is not a voter, is bound by a lease promise, has lost acknowledged entries, or
+    /// has a hung disk.
     pub fn campaign(&mut self, now: Instant) {
         self.advance_clock(now);
         if self.may_campaign() && !self.is_leader() && !self.is_pledged() && self.is_fit_to_lead() {
@@ -290,9 +310,22 @@ impl Replica {
         self.check_input();
     }
 
-    /// Appends one command per payload, the first ones, as far as there is room for uncommitted entries: the range is
-    /// shorter than `payloads` if the rest was refused as `Overloaded`. They are decided when they come out of
-    /// `Ready.committed` with this term and index; when leadership is lost before, their outcome is unknown.
+    /// Appends one command per payload, and returns the indexes of the new entries.
+    ///
+    /// If the limit for uncommitted entries is reached, only the first payloads are appended. The range is
+    /// then shorter than `payloads`, and the others count as rejected with `Overloaded`.
+    ///
+    /// A command has succeeded when it appears in `Ready.committed` with its index and the current term. If
+    /// leadership is lost before that, its outcome is unknown.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Refused::NotLeader`] if this replica is not the leader, [`Refused::Transferring`] during a
+    /// leadership transfer, and [`Refused::Overloaded`] if no payload fits.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `payloads` is empty.
     pub fn propose(
         &mut self,
         now: Instant,
@@ -309,7 +342,11 @@ impl Replica {
         result
     }
 
-    /// One no-op entry that only carries a stamp, so that the group clock advances.
+    /// Appends a no-op entry with a timestamp, which advances the group clock. Returns the entry's index.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Replica::propose`].
     pub fn propose_stamp(&mut self, now: Instant, stamp: Stamp) -> Result<Index, Refused> {
         let noop = std::iter::once(Payload::Noop(stamp));
         let result = self.begin_request(now).and_then(|()| self.append_proposals(noop));
@@ -317,36 +354,61 @@ impl Replica {
         result.map(|range| *range.end())
     }
 
-    /// Changes the membership: by way of a joint one, which the leader leaves as soon as it is committed, if the voters
-    /// change. The index is that of the first entry; the change is complete when a simple membership at or after it is
-    /// applied. When leadership is lost before, the next leader completes the change or its log does not hold it.
+    /// Proposes a membership change, and returns the index of its first entry.
+    ///
+    /// If the voters change, the group first enters a joint membership, which the leader leaves as soon as it
+    /// is committed. The change is complete when a simple membership at or after the returned index is
+    /// applied. If leadership is lost before that, the next leader completes the change if its log contains
+    /// it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Refused::NotLeader`] if this replica is not the leader, [`Refused::Transferring`] during a
+    /// leadership transfer, and [`Refused::Change`] if the change is invalid or not possible at the moment.
     pub fn propose_change(&mut self, now: Instant, changes: &[MemberChange]) -> Result<Index, Refused> {
         let result = self.begin_request(now).and_then(|()| self.begin_change(changes));
         self.check_input();
         result
     }
 
-    /// Asks to read what is committed now, as `ReadPolicy::Confirmed`.
+    /// Requests a linearizable read with [`ReadPolicy::Confirmed`]. See [`Replica::read_as`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Refused::NotLeader`] if this replica is not the leader.
     pub fn read(&mut self, now: Instant, read: ReadId) -> Result<(), Refused> {
         self.read_as(now, read, ReadPolicy::Confirmed)
     }
 
-    /// Asks to read. Answered by `Ready.reads` or `Ready.reads_refused`, once.
+    /// Requests a read with the given policy. The result appears exactly once, in `Ready.reads` or
+    /// `Ready.reads_refused`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Refused::NotLeader`] if this replica is not the leader and either the policy requires the
+    /// leader or there is no usable leader to ask.
     pub fn read_as(&mut self, now: Instant, read: ReadId, policy: ReadPolicy) -> Result<(), Refused> {
         let result = self.begin_request(now).and_then(|()| self.add_read(read, policy));
         self.check_input();
         result
     }
 
-    /// This replica has just been made, on this or any disk, and never ran before: it cannot have pledged
-    /// itself to anyone, so it need not keep silent as after a restart.
+    /// Declares that this replica was just created and has never run on any disk. It cannot have made a lease
+    /// promise, so it may vote and campaign without the wait that follows a restart.
     pub fn never_ran(&mut self) {
         self.pledged_until = Instant(0);
     }
 
-    /// This replica has no state, not even the one before the first entry: it votes, but takes no log before a snapshot,
-    /// and says so to its leader, which sends one even where the log begins at the beginning. For a replica that a
-    /// message made; call it again after a restart that finds it without members still.
+    /// Declares that this replica lacks even the initial state, so it needs a snapshot before it accepts
+    /// entries.
+    ///
+    /// The replica still votes. It reports the missing state to its leader, which sends a snapshot even if
+    /// its log is complete. Use this for a replica that was created in response to a message. Call it again
+    /// after a restart if the replica still has no members.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the replica has a log or a membership.
     pub fn awaits_state(&mut self) {
         assert!(
             self.log.last() == EntryId::ZERO && self.membership().nodes.is_empty(),
@@ -358,19 +420,27 @@ impl Replica {
         self.is_stateless = true;
     }
 
-    /// Waits this much longer than others before it campaigns, from its next wait on: a hint that they should
-    /// lead rather. See `Options::campaign_delay`.
+    /// Sets an extra delay before this replica campaigns, so that other replicas are more likely to lead. It
+    /// applies from the next election timeout on. For a follower without a leader, an increase also extends
+    /// the current timeout. See `Options::campaign_delay`.
     pub fn set_campaign_delay(&mut self, delay: Duration) {
         let before = std::mem::replace(&mut Arc::make_mut(&mut self.options).campaign_delay, delay);
         if let Role::Follower(follower) = &mut self.role
             && follower.leader.is_none()
         {
-            follower.deadline = follower.deadline + delay.saturating_sub(before); // the wait has begun
+            // this timeout is already running
+            follower.deadline = follower.deadline + delay.saturating_sub(before);
         }
     }
 
-    /// Hands leadership to `target`, a voter: proposals are refused until it leads or an election timeout has
-    /// passed.
+    /// Starts to transfer leadership to the voter `target`. Proposals are rejected until the target leads or
+    /// an election timeout has passed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Refused::NotLeader`] if this replica is not the leader, [`Refused::NotVoter`] if `target` is
+    /// not a voter or is about to be removed or demoted, and [`Refused::Transferring`] if a transfer to
+    /// another target is in progress.
     pub fn transfer_leadership(&mut self, now: Instant, target: ReplicaId) -> Result<(), Refused> {
         self.advance_clock(now);
         let result = self.begin_transfer(target);
@@ -378,8 +448,16 @@ impl Replica {
         result
     }
 
-    /// The leader of `term` offers a snapshot that reflects its log up to `snapshot`. Ok: it is news, and its bytes are
-    /// welcome. `KnownSnapshot`: we hold that much; the leader is told how far we are.
+    /// Checks whether this replica needs a snapshot, before its data is transferred. `from` is the leader of
+    /// `term`, and `snapshot` is the last entry that the snapshot covers. Returns `Ok` if the host should
+    /// receive the data.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Ignored::KnownSnapshot`] if the replica already has these entries, and sends the leader its
+    /// position. Returns [`Ignored::Installing`] during another install, [`Ignored::StaleTerm`] if `from` is
+    /// not the current leader or the snapshot's term is after `term`, and [`Ignored::WrongReplica`] if `from`
+    /// is this replica.
     pub fn offer(
         &mut self,
         now: Instant,
@@ -393,11 +471,20 @@ impl Replica {
         result
     }
 
-    /// The bytes of a snapshot are here, durably; it takes the place of log and state with the next write
-    /// ([`LogWrite::install`](crate::LogWrite::install)). An error, as for `offer`: it does not, and the bytes can go.
+    /// Installs a snapshot whose data the host has stored durably. The next write replaces the log and the
+    /// state with it ([`LogWrite::install`](crate::LogWrite::install)).
     ///
-    /// Nothing is handed out until that write is durable; `on_applied` must not be called for what was handed out
-    /// before, once it is.
+    /// No committed entries are handed out until that write is durable. From then on, the host must not call
+    /// `on_applied` for entries that were handed out earlier.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Replica::offer`]. The snapshot is then not installed, and the host can
+    /// delete its data.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the snapshot's membership has a voter without a node.
     pub fn install(
         &mut self,
         now: Instant,
@@ -414,8 +501,8 @@ impl Replica {
         result
     }
 
-    /// Reports that some appends to `peer` were probably lost. The leader sends it no more entries until it knows
-    /// which ones arrived, and then resends only the others.
+    /// Reports that some appends to `peer` were probably lost. The leader sends it no more entries until it
+    /// knows which ones arrived, and then resends only the others.
     pub fn unreachable(&mut self, now: Instant, peer: ReplicaId) {
         self.advance_clock(now);
         if let Role::Leader(leader) = &mut self.role
@@ -426,9 +513,10 @@ impl Replica {
         self.check_input();
     }
 
-    /// Takes back the append to `peer` that follows the entry `previous`, and all later appends to it, because the host
-    /// has no room to send them. The host discards these messages. The leader sends `peer` no entries until
-    /// [`Replica::resume_appends`], or until it is elected again. Heartbeats continue.
+    /// Takes back the append to `peer` that follows the entry `previous`, and all later appends to it,
+    /// because the host has no capacity to send them. The host discards these messages. The leader sends
+    /// `peer` no entries until [`Replica::resume_appends`], or until it is elected again. Heartbeats
+    /// continue.
     pub fn defer_appends(&mut self, peer: ReplicaId, previous: Index) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer(peer)
@@ -449,35 +537,40 @@ impl Replica {
         self.check_input();
     }
 
-    /// Takes back the committed entries that were handed out and not reported to [`Replica::on_applied`], because the
-    /// host cannot apply them yet. The host discards its copies. No entries are handed out until
-    /// [`Replica::resume_committed`], even if a snapshot is installed meanwhile. Replication and elections continue.
+    /// Takes back the committed entries that were handed out and not reported to [`Replica::on_applied`],
+    /// because the host cannot apply them yet. The host discards its copies. No entries are handed out until
+    /// [`Replica::resume_committed`], even if a snapshot is installed meanwhile. Replication and elections
+    /// continue.
     pub fn defer_committed(&mut self) {
         self.marks.handed = self.marks.applied;
         self.marks.is_deferred = true;
         self.check_marks();
     }
 
-    /// Hands out committed entries again after [`Replica::defer_committed`], starting behind the last applied one.
+    /// Resumes handing out committed entries after [`Replica::defer_committed`], starting after the last
+    /// applied one.
     pub fn resume_committed(&mut self) {
         self.marks.is_deferred = false;
     }
 
-    /// Hands out at most `count` entries the next time that any are handed out. The others follow in later calls of
-    /// [`Replica::ready`]. Handing out a backlog copies it, so a host that expects to defer most of it again sets a limit.
+    /// Hands out at most `count` entries the next time that any are handed out. The others follow in later
+    /// calls of [`Replica::ready`]. Handing out a backlog copies it, so a host that expects to defer most of
+    /// it again sets a limit.
     pub fn limit_committed(&mut self, count: NonZeroU32) {
         self.marks.next_count_max = Some(count);
     }
 
-    /// Lets go of the log up to `index` even where a member still needs it, which then needs a snapshot. What no
-    /// checkpoint holds stays, until one does.
+    /// Allows the log to be truncated up to `index`, even if a member still needs those entries and will
+    /// therefore need a snapshot. Entries are kept until a checkpoint covers them.
     pub fn truncate(&mut self, index: Index) {
         self.marks.released = self.marks.released.max(index);
         self.check_input();
     }
 
-    /// The host hears the node of `peer`, or it does not any more. Needed with [`Options::rests`], for members of a group
-    /// that rests: when their node falls silent, when it is back, and both when it started anew.
+    /// Reports whether the node of `peer` is reachable.
+    ///
+    /// With [`Options::rests`], the host must call this for the members of a quiescent group. Pass `false`
+    /// when the node stops responding and `true` when it is back. If the node has restarted, make both calls.
     pub fn on_support(&mut self, now: Instant, peer: ReplicaId, is_there: bool) {
         self.advance_clock(now);
         self.heed_support(peer, is_there);
@@ -486,8 +579,12 @@ impl Replica {
 
     // Completions.
 
-    /// `write` and all writes before it are durable. Their `then_send` may leave as soon as that is so, even before
-    /// this call.
+    /// Reports that `write` and all earlier writes are durable. The host may send their `then_send` messages
+    /// as soon as they are durable, even before this call.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `write` is not in flight.
     pub fn on_durable(&mut self, now: Instant, write: WriteId) {
         self.advance_clock(now);
         self.writes.complete(write);
@@ -500,25 +597,30 @@ impl Replica {
         self.check_input();
     }
 
-    /// False.
-    #[deprecated(note = "has no effect: appends to every peer leave at once")]
+    /// Always returns `false`.
+    #[deprecated(note = "has no effect: appends are sent to every peer at once")]
     pub fn can_spare(&self, _peer: ReplicaId) -> bool {
         false
     }
 
-    /// False.
-    #[deprecated(note = "has no effect: a replica is told of every durable write")]
+    /// Always returns `false`.
+    #[deprecated(note = "has no effect: a replica processes every durable write")]
     pub fn is_patient(&self) -> bool {
         false
     }
 
-    /// None.
-    #[deprecated(note = "has no effect: a replica is told of every acknowledgement")]
+    /// Always returns `None`.
+    #[deprecated(note = "has no effect: a replica processes every acknowledgement")]
     pub fn settled(&self) -> Option<EntryId> {
         None
     }
 
-    /// The state machine reflects the log up to `applied`, which was handed out.
+    /// Reports that the state machine has applied the log up to `applied`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `applied` is lower than in the previous call, or has not been handed out in
+    /// `Ready.committed`.
     pub fn on_applied(&mut self, applied: Index) {
         let Marks {
             applied: before,
@@ -530,23 +632,29 @@ impl Replica {
             "I3: applied {applied} after {before}, handed out {handed}"
         );
         self.marks.applied = applied;
-        self.check_marks(); // nothing else changed
+        self.check_marks(); // no other invariant can be affected
     }
 
-    /// The state up to here survives any crash without the log.
+    /// Reports that the state machine's state up to `checkpointed` survives a crash without the log.
+    ///
+    /// # Panics
+    ///
+    /// If `checkpointed` has not been applied, this call or the next call of `ready` panics.
     pub fn on_checkpointed(&mut self, checkpointed: Index) {
         self.marks.checkpointed = self.marks.checkpointed.max(checkpointed);
         self.check_input();
     }
 
-    /// The entries of a `LogFetch`, or a prefix of them; none when they are not there any more.
+    /// Completes a `LogFetch` for `peer` with the requested entries or a prefix of them. Pass no entries if
+    /// the host has already deleted them.
     pub fn on_fetched(&mut self, now: Instant, peer: ReplicaId, entries: Entries) {
         self.advance_clock(now);
         self.send_fetched(peer, entries);
         self.check_input();
     }
 
-    /// How an ordered snapshot fared. Of an order that was cancelled, nothing need be said, and nothing is heard.
+    /// Reports the result of a snapshot order. The host need not call this for a cancelled order, and such a
+    /// call is ignored.
     pub fn on_snapshot_sent(
         &mut self,
         now: Instant,
@@ -561,12 +669,20 @@ impl Replica {
 
     // Outputs.
 
-    /// Everything decided since the last call. After any number of inputs, and before the host waits: call it
-    /// once and carry out what it says.
+    /// Returns all actions that have accumulated since the last call.
+    ///
+    /// After any number of inputs, and before it waits again, the host must call this once and perform the
+    /// actions.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an invariant in the crate documentation is violated, which indicates a bug in this crate or
+    /// in the host.
     pub fn ready(&mut self) -> Ready {
         self.start_reads();
         let snapshots_cancelled = self.take_cancelled();
-        // Before the appends: what they carry is a part of it, as a rule, and so needs no copy.
+        // Take the write before building the appends. They usually carry a part of its entries, and can then
+        // share them without a copy.
         let write = self.writes.take(self.hard, &mut self.log, self.marks.commit);
         if write.is_some() {
             self.patience.on_submitted(self.now);
@@ -593,7 +709,7 @@ impl Replica {
         }
     }
 
-    /// True when `ready` would return something.
+    /// Returns `true` if [`Replica::ready`] would return any action.
     pub fn has_ready(&self) -> bool {
         !self.outbox.is_empty()
             || self.is_write_due()
@@ -605,7 +721,7 @@ impl Replica {
             || self.truncation_point() > self.log.truncated().index
     }
 
-    /// When to call `tick`; None: nothing to wait for.
+    /// Returns the time at which to call [`Replica::tick`], or `None` if no timer is running.
     pub fn deadline(&self) -> Option<Instant> {
         match &self.role {
             _ if self.is_resting() => None,
@@ -621,9 +737,9 @@ impl Replica {
         }
     }
 
-    // Questions.
+    // Queries.
 
-    /// Its state at a glance.
+    /// Returns a summary of the replica's state.
     pub fn status(&self) -> Status {
         let (peers, since_quorum_contact) = match &self.role {
             Role::Leader(leader) => (
@@ -648,12 +764,13 @@ impl Replica {
         }
     }
 
-    /// True when it leads its term, as far as it knows.
+    /// Returns `true` if this replica is the leader of its term. A newer leader may exist without its
+    /// knowledge.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Who leads its term, if known.
+    /// Returns the leader of this replica's term, if known.
     pub fn leader(&self) -> Option<ReplicaId> {
         match &self.role {
             Role::Follower(follower) => follower.leader,
@@ -662,23 +779,24 @@ impl Replica {
         }
     }
 
-    /// The membership in force, committed or not.
+    /// Returns the effective membership, which may not be committed yet.
     pub fn membership(&self) -> &Membership {
         self.memberships.effective()
     }
 
-    /// Where a member lives, by the membership in force. Quicker than to look it up there.
+    /// Returns the node of `member` in the effective membership. This is faster than a lookup in
+    /// [`Replica::membership`].
     pub fn node_of(&self, member: ReplicaId) -> Option<NodeId> {
         self.memberships.member(member).map(|found| found.node)
     }
 
-    /// The state up to here survives any crash without the log.
+    /// Returns the last index whose effect on the state machine survives a crash without the log.
     pub fn checkpointed(&self) -> Index {
         self.marks.checkpointed
     }
 
-    /// Returns the size of the entries that are committed and not yet applied, as [`Entry::cost`] counts it. These
-    /// entries stay in memory, so a host that defers them should bound this size.
+    /// Returns the size of the entries that are committed and not yet applied, as [`Entry::cost`] counts it.
+    /// These entries stay in memory, so a host that defers them should bound this size.
     pub fn unapplied_bytes(&self) -> u64 {
         match self.installing {
             Some(_) => 0,
@@ -691,8 +809,9 @@ impl Replica {
         self.marks.commit
     }
 
-    /// Returns the committed entries behind `after` in order, without handing them out. They need not be durable here.
-    /// Returns none if the first of them has left memory, which only happens once it is applied or a snapshot covers it.
+    /// Returns the committed entries after `after` in order, without handing them out. They may not be
+    /// durable on this replica yet. Returns no entries if the first one has been evicted from memory, which
+    /// only happens once it is applied or a snapshot covers it.
     pub fn committed_after(&self, after: Index) -> impl Iterator<Item = &Entry> {
         let entries = self.log.after(after);
         entries.take_while(|entry| entry.id.index <= self.marks.commit)
@@ -703,18 +822,18 @@ impl Replica {
         self.log.after(self.marks.applied)
     }
 
-    /// All that was decided is durable.
+    /// Returns `true` if the current term, the vote and the whole log are durable.
     pub fn is_durable(&self) -> bool {
         self.writes.hard_durable() == self.hard && self.writes.durable() == self.log.last().index
     }
 
-    /// The last entry, durable or not.
+    /// Returns the ID of the last log entry, which may not be durable yet.
     pub fn last(&self) -> EntryId {
         self.log.last()
     }
 }
 
-/// Dispatch.
+/// Message dispatch.
 impl Replica {
     fn dispatch(&mut self, envelope: Envelope) -> Result<(), Ignored> {
         let Envelope {
@@ -778,8 +897,9 @@ impl Replica {
         }
     }
 
-    /// Somebody is in a later term: so are we now, unless it is a campaign against a leader that we hear.
-    /// Only the leader itself may lift that loyalty, and only for the next term.
+    /// Moves to the later term of an incoming message. A vote request is ignored instead if this replica is
+    /// in contact with a leader or bound by a lease promise. Only the leader can override that, with a
+    /// transfer, and only for the next term.
     fn enter_later_term(&mut self, from: ReplicaId, term: Term, message: &Message) -> Result<(), Ignored> {
         let leader = match message {
             Message::Vote { transfer, .. } => {
@@ -796,14 +916,16 @@ impl Replica {
         Ok(())
     }
 
-    /// What follows from an input leaves by `ready`, which checks in every build. In debug builds the input is named, too.
+    /// Checks the invariants after an input in debug builds, so that a failure points to that input. Release
+    /// builds rely on the check in `ready`, through which all effects of an input pass.
     fn check_input(&mut self) {
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
     }
 
-    /// A clock that goes back stands still until it is where it was: no deadline comes early, and nothing ends for it.
+    /// Advances the replica's clock to `now`. If the host's clock goes backwards, the replica's clock stands
+    /// still until it catches up, so nothing expires early or fails.
     pub(crate) fn advance_clock(&mut self, now: Instant) {
         let now = now.max(self.now);
         if self.is_resting() {
@@ -813,11 +935,11 @@ impl Replica {
     }
 }
 
-/// What several of these modules use.
+/// Helpers that several modules use.
 impl Replica {
-    /// A voter may, and so may a replica whose removal is not committed yet: it may be the only one whose log
-    /// is long enough to win, and nobody could lead otherwise (openraft #2091). Its own vote does not count
-    /// then.
+    /// Returns `true` if this replica is a voter, or was one and its removal is not committed yet. Such a
+    /// replica may be the only one whose log is long enough to win, so the group could otherwise stay without
+    /// a leader (openraft #2091). Its own vote does not count in that case.
     pub(crate) fn may_campaign(&self) -> bool {
         if bugs::is_on(Bug::DemotedLeaderRefusesToLead) {
             return self.memberships.effective().voters.contains(&self.id);
@@ -825,12 +947,12 @@ impl Replica {
         self.memberships.is_voter(self.id) || self.memberships.at(self.marks.commit).is_voter(self.id)
     }
 
-    /// Sends in our term, at once.
+    /// Queues a message in the current term, to be sent without waiting for a write.
     pub(crate) fn send(&mut self, to: ReplicaId, message: Message) {
         self.send_as(self.hard.term, to, message);
     }
 
-    /// Sends at once, speaking of `term`.
+    /// Queues a message with the given `term`, to be sent without waiting for a write.
     pub(crate) fn send_as(&mut self, term: Term, to: ReplicaId, message: Message) {
         let envelope = Envelope {
             from: self.id,
@@ -842,7 +964,7 @@ impl Replica {
         self.outbox.messages.push(envelope);
     }
 
-    /// Sends once everything accepted so far is durable.
+    /// Queues a message to be sent once everything accepted so far is durable.
     pub(crate) fn send_after_write(&mut self, to: ReplicaId, message: Message) {
         self.writes.send_after(Envelope {
             from: self.id,
@@ -863,7 +985,7 @@ impl Replica {
     }
 }
 
-/// Parts of `ready`.
+/// The steps of `ready`.
 impl Replica {
     fn take_committed(&mut self) -> Entries {
         let mut through = self.committed_through();
@@ -897,8 +1019,8 @@ impl Replica {
         }
     }
 
-    /// The log up to here is in the checkpoint and on every member: nobody needs it. Or it is more than is kept for
-    /// those who do.
+    /// Truncates the log as far as possible, and returns the new base if it moved. Checkpointed entries are
+    /// dropped if every member has them, the host has released them, or they exceed `kept_bytes_max`.
     fn take_truncation(&mut self) -> Option<Index> {
         let point = self.truncation_point();
         if point <= self.log.truncated().index {
@@ -909,9 +1031,11 @@ impl Replica {
         Some(point)
     }
 
-    /// Bounds the memory of the tail. Of what is applied and on every member nothing stays: only a new member will ask for it,
-    /// and memory that is soon used again is still in the processor's caches. Other applied entries may be fetched again;
-    /// peers that are reading them get some grace.
+    /// Evicts entries to bound the memory of the log's tail.
+    ///
+    /// Entries that are applied and on every member are evicted at once. Only a new member could need them,
+    /// and memory that is reused quickly is still in the CPU caches. Other applied entries can be fetched
+    /// again, but the limit is relaxed for those that are still being pipelined to a peer.
     fn evict(&mut self) {
         let bytes_max = self.options.tail_bytes_max as u64;
         let limit = self.marks.applied.min(self.writes.durable());
@@ -936,7 +1060,7 @@ impl Replica {
     fn reportable(&self) -> (Term, Option<ReplicaId>) {
         match self.leader() {
             Some(leader) => (self.hard.term, Some(leader)),
-            // Without a leader the term alone is no news.
+            // A new term without a leader is not reported.
             None => (self.reported.0, None),
         }
     }

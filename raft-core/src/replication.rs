@@ -1,8 +1,9 @@
-//! The leader's side of replication: appending, sending, handling answers, advancing commit, contacting peers.
+//! The leader's side of replication: appending and sending entries, handling responses, advancing the commit
+//! index, and sending heartbeats.
 //!
-//! Sends are decided once per `ready`, so that everything proposed in one turn shares one append per peer. The commit index
-//! travels with the next append or heartbeat and causes no message of its own. So a follower may apply an entry up to one
-//! heartbeat interval late.
+//! Appends are built once per `ready`, so that all proposals of one turn share one append per peer. The
+//! commit index travels with the next append or heartbeat, and causes no message of its own. A follower may
+//! therefore apply an entry up to one heartbeat interval late.
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;
@@ -19,8 +20,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 impl Replica {
-    /// Appends proposals of one turn as far as there is room, or says why none. So a turn that brings many megabytes neither passes
-    /// the limit for what is uncommitted nor is refused as a whole.
+    /// Appends as many proposals as the limit for uncommitted entries allows, and returns their indexes.
+    /// Fails only if none can be appended. A batch of many megabytes therefore neither exceeds the limit nor
+    /// is rejected as a whole.
     pub(crate) fn append_proposals(
         &mut self,
         payloads: impl ExactSizeIterator<Item = Payload>,
@@ -35,7 +37,7 @@ impl Replica {
         leader.sends_due = true;
         let first = self.log.last().index.next();
         let (committed, most) = (self.cost_committed(), self.options.uncommitted_bytes_max as u64);
-        // One more may wait for its commit, however large it is.
+        // Below the limit, one more entry is accepted, however large it is.
         let has_room = |log: &Log| log.cost_through_last() - committed < most;
         if !has_room(&self.log) {
             return Err(Refused::Overloaded);
@@ -50,8 +52,8 @@ impl Replica {
         Ok(first..=self.log.last().index)
     }
 
-    /// What the log up to the commit index costs, all else is uncommitted. Asked of the log itself: a counter kept beside it could
-    /// leak (etcd-raft a370b6f).
+    /// Returns the total size of the log up to the commit index. It is computed from the log, because a
+    /// separate counter of uncommitted bytes could leak (etcd-raft a370b6f).
     fn cost_committed(&self) -> u64 {
         self.log.cost_at(match bugs::is_on(Bug::UncommittedBytesLeak) {
             true => self.log.truncated().index,
@@ -59,7 +61,8 @@ impl Replica {
         })
     }
 
-    /// A leader appends entries of its own term, at the end, and never anything else (I6).
+    /// Appends an entry of the current term to the end of the log, and returns its index. This is the only
+    /// way in which a leader changes its log (I6).
     pub(crate) fn append_own(&mut self, payload: Payload) -> Index {
         self.stir();
         let id = EntryId {
@@ -74,7 +77,7 @@ impl Replica {
         id.index
     }
 
-    /// The peers are the members: forget those that left, probe those that came.
+    /// Updates the leader's peers to match the effective membership. New members start in probe mode.
     fn reconcile_peers(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -147,7 +150,7 @@ impl Replica {
         let pledged = self.pledged_until(round, pledge);
         let (peer, options) = self.hear(from)?;
         if round == Round(0) {
-            return Ok(()); // it only told us its term: see `refuse_stale`
+            return Ok(()); // this response only carries the peer's term (see `refuse_stale`)
         }
         peer.round = peer.round.max(round);
         peer.pledged = peer.pledged.max(pledged);
@@ -162,7 +165,8 @@ impl Replica {
         Ok(())
     }
 
-    /// How long we may count on a pledge that came with the echo of `round`.
+    /// Returns the time until which the leader may rely on a lease promise that came with the response to
+    /// `round`.
     fn pledged_until(&self, round: Round, pledge: Duration) -> Instant {
         match &self.role {
             Role::Leader(leader) if !pledge.is_zero() => {
@@ -176,8 +180,8 @@ impl Replica {
         }
     }
 
-    /// An answer to us as the leader of this term: from whom, and whatever it says, something may be sendable
-    /// now.
+    /// Records a message from peer `from` to this leader, and returns the peer's state. Any such message may
+    /// allow more appends, so this also schedules a check for them.
     pub(crate) fn hear(&mut self, from: ReplicaId) -> Result<(&mut Peer, &Options), Ignored> {
         let Role::Leader(leader) = &mut self.role else {
             return Err(Ignored::StaleReply);
@@ -188,8 +192,9 @@ impl Replica {
         Ok((peer, &self.options))
     }
 
-    /// Commits what a quorum holds durably, our own copy included once it is. Only entries of this term are
-    /// counted; older ones are committed by what follows them (Raft §5.4.2, I7).
+    /// Commits the entries that are durable on a quorum. The leader's own copy counts once it is durable.
+    /// Only entries of the current term are counted, and older ones are committed along with them (Raft
+    /// §5.4.2, I7).
     pub(crate) fn advance_commit(&mut self) {
         self.advance_replicated();
         let Role::Leader(leader) = &self.role else { return };
@@ -209,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// What a quorum holds, if our own copy is counted up to `own`.
+    /// Returns the last index that a quorum has, counting the leader's own log up to `own`.
     pub(crate) fn agreed(&self, own: Index) -> Index {
         let Role::Leader(leader) = &self.role else {
             return Index(0);
@@ -218,7 +223,7 @@ impl Replica {
         quorum::agreed(self.memberships.members(), matched).unwrap_or_default()
     }
 
-    /// Contacts every peer, in a new round.
+    /// Starts a new round, and sends a heartbeat to every peer.
     pub(crate) fn broadcast_heartbeat(&mut self) {
         let is_idle = self.is_idle();
         let Role::Leader(leader) = &mut self.role else {
@@ -230,7 +235,7 @@ impl Replica {
         let last = self.log.last().index;
         for peer in &leader.peers {
             let message = Message::Heartbeat {
-                // A follower takes it at its word, so it may not speak of entries the follower may not hold.
+                // The follower trusts this index, so it must not cover entries that the follower may lack.
                 commit: self.marks.commit.min(peer.matched),
                 replicated: self.marks.replicated,
                 round: leader.round,
@@ -245,7 +250,8 @@ impl Replica {
         }
     }
 
-    /// The leader's periodic work: is the quorum still there, did a transfer fail; contact all.
+    /// Performs the leader's periodic work. It steps down if its disk is hung or the quorum is unreachable,
+    /// expires a leadership transfer, and sends heartbeats.
     pub(crate) fn tick_leader(&mut self) {
         if self.give_way() {
             return;
@@ -262,11 +268,12 @@ impl Replica {
         };
         if now >= leader.heartbeat_at {
             self.broadcast_heartbeat();
-            self.rest_if_others_do(); // a sole voter whose learners are lost hears no answers
+            // a sole voter whose learners are all down receives no response that would trigger this
+            self.rest_if_others_do();
         }
     }
 
-    /// True when `send_appends` would send something.
+    /// Returns `true` if `send_appends` would send something.
     pub(crate) fn are_appends_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -275,7 +282,7 @@ impl Replica {
         leader.sends_due && leader.peers.iter().any(|peer| next_send(peer) != NextSend::Wait)
     }
 
-    /// Sends each peer what it lacks, within its window.
+    /// Sends each peer the entries that it lacks, up to the in-flight limits.
     pub(crate) fn send_appends(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -288,7 +295,8 @@ impl Replica {
         }
     }
 
-    /// One step for the peer at position `at`; false when it has to wait.
+    /// Performs the next action for the peer at position `at`. Returns `false` if there is nothing more to do
+    /// for it.
     fn send_next(&mut self, at: usize) -> bool {
         let Role::Leader(leader) = &mut self.role else {
             return false;
@@ -298,7 +306,7 @@ impl Replica {
         match peer.next_send(self.now, &self.log, &self.options) {
             NextSend::Wait => return false,
             NextSend::Snapshot => {
-                // At 0 there is nothing that a snapshot could reflect.
+                // A snapshot must cover at least one entry.
                 let at_least = self.log.truncated().index.max(Index(1));
                 let order = self.shipments.order(peer.id, self.hard.term, at_least);
                 peer.progress = Progress::Snapshot(Shipment::Ordered(order.id));
@@ -369,8 +377,8 @@ impl Replica {
         self.send(to, message);
     }
 
-    /// Cold entries for `peer` arrived. They are sent only if they still are our log and still are what it
-    /// needs: both may have changed since they were asked for.
+    /// Sends `peer` the entries that the host has fetched for it. They are only sent if they are still in the
+    /// log and are still the next ones that the peer needs, because both may have changed during the fetch.
     pub(crate) fn send_fetched(&mut self, peer: ReplicaId, entries: Entries) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -395,14 +403,15 @@ impl Replica {
             let next = entries.first().map_or(next, |_| next);
             self.send_entries(at, peer, next, entries);
         } else if entries.is_empty() || !is_ours {
-            // The host could not read them: it dropped them meanwhile. Ask again after the next sign of life.
+            // The host has deleted these entries in the meantime. Try again after a later heartbeat response.
             target.progress = Progress::Probe { sent: Some(self.now) };
         } else if next == first && first > self.log.truncated().index {
             self.send_entries(at, peer, first, entries);
         }
     }
 
-    /// Follows the least durable index of all members: below it nobody needs the log any more.
+    /// Advances the `replicated` index to the lowest durable index of all members. No member needs to be sent
+    /// the log up to there.
     pub(crate) fn advance_replicated(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let peers = leader.peers.iter().map(|peer| peer.matched);

@@ -1,16 +1,21 @@
-//! Groups without work rest: nobody sends anything, and no deadline runs. Heartbeats prove for one group that its members hear
-//! each other; while groups rest, the host proves it once for all groups of two nodes (multiraft's `neighbours.rs`).
+//! Quiescence: an idle group *rests*, which means that it sends no messages and runs no timers.
 //!
-//! * A heartbeat that finds everything committed and durable asks its receiver to rest. A follower that holds all of it does, and
-//!   says so. Once every peer said so in one round, the leader rests, too. Silent peers whose nodes are lost are left out, so a
-//!   dead node keeps no group awake.
-//! * **While a replica rests, its timeouts stand still.** Afterwards they go on from where they stood. So a leader at rest counts
-//!   as being in contact, followers at rest stay loyal to it, and a group that wakes needs no special rules. Pledges and leases
-//!   do run out meanwhile. Safety never depends on who rests: to believe wrongly that a node is there costs an election, never a
-//!   write or a stale read.
-//! * Any message or request ends the rest of a leader; a message of its leader, or a read of its own, ends that of a follower.
-//!   Both end when the host loses the other's node. A replica that is awake and hears no leader asks for votes again and again,
-//!   which wakes the leader. So a group whose members disagree about the rest, because a message was lost, wakes as a whole.
+//! Heartbeats check that the members of one group can reach each other. While groups are quiescent, the host
+//! checks this once per pair of nodes, for all their groups (see multiraft's `neighbours.rs`).
+//!
+//! * When the whole log is committed and durable, the leader's heartbeat asks followers to quiesce. A
+//!   follower that has the whole log does so, and reports it in its response. Once every peer has reported
+//!   this in the same round, the leader quiesces too. Unresponsive peers on unreachable nodes are left out,
+//!   so that a dead node keeps no group active.
+//! * **The timers of a quiescent replica are paused**, and resume when it wakes up. A quiescent leader
+//!   therefore counts as in contact with its quorum, quiescent followers keep ignoring other candidates, and
+//!   waking up needs no special rules. Leases and lease promises still expire. Safety never depends on
+//!   quiescence. Wrongly believing that a node is alive costs an election, but never a lost write or a stale
+//!   read.
+//! * Any message or request wakes a leader. A message from its leader, or a local read, wakes a follower.
+//!   Both also wake up when the host loses contact with the other's node. An active replica that receives
+//!   nothing from a leader keeps requesting votes, which wakes the leader. So if a lost message leaves only
+//!   some members quiescent, the whole group wakes up.
 
 use crate::bugs::{self, Bug};
 use crate::progress::Peer;
@@ -21,7 +26,8 @@ use crate::types::{Index, ReplicaId, Round};
 use std::time::Duration;
 
 impl Replica {
-    /// True while it waits for nothing, as its group is silent.
+    /// Returns `true` if the replica is quiescent, which means that its group is idle and its timers are
+    /// paused.
     pub fn is_resting(&self) -> bool {
         match &self.role {
             Role::Follower(follower) => follower.rests,
@@ -30,7 +36,7 @@ impl Replica {
         }
     }
 
-    /// Something happens: deadlines run again from where they stood.
+    /// Wakes a quiescent replica. Its timers resume where they were paused.
     pub(crate) fn stir(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => follower.rests = false,
@@ -39,7 +45,7 @@ impl Replica {
         }
     }
 
-    /// Time passed over a replica at rest.
+    /// Shifts the timers of a quiescent replica by the elapsed time `slept`, which keeps them paused.
     pub(crate) fn pass_over(&mut self, slept: Duration) {
         match &mut self.role {
             Role::Follower(follower) => {
@@ -56,7 +62,7 @@ impl Replica {
         }
     }
 
-    /// A leader with nothing to do but to be there.
+    /// Returns `true` if this replica is a leader that has no work left, and may quiesce.
     pub(crate) fn is_idle(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -68,13 +74,14 @@ impl Replica {
             && !self.memberships.effective().is_joint()
     }
 
-    /// Our log ends at `commit`, durably.
+    /// Returns `true` if the log ends at `commit`, and all of it is committed and durable.
     fn is_all_settled(&self, commit: Index) -> bool {
         let last = self.log.last().index;
         commit == last && self.marks.commit == last && self.writes.durable() == last
     }
 
-    /// The leader, whose commit index is `commit`, asks us to rest. False: something is missing here, or somebody waits.
+    /// Quiesces this follower at the request of its leader, whose commit index is `commit`. Returns `false`
+    /// and stays active if quiescence is off, entries or state are missing, or a read is pending.
     pub(crate) fn lie_down(&mut self, commit: Index) -> bool {
         let may_rest = self.options.rests
             && self.is_all_settled(commit)
@@ -88,7 +95,8 @@ impl Replica {
         true
     }
 
-    /// A peer answered `round`; if it rests, and so does everybody, we do.
+    /// Records whether a peer reported quiescence in its response to `round`. The leader quiesces once all
+    /// peers have.
     pub(crate) fn note_rest(&mut self, from: ReplicaId, round: Round, matched: Index, rests: bool) {
         if !rests {
             return;
@@ -101,7 +109,7 @@ impl Replica {
         self.rest_if_others_do();
     }
 
-    /// A leader rests once everybody else does who is there.
+    /// Quiesces an idle leader if all reachable peers are quiescent and form a quorum with it.
     pub(crate) fn rest_if_others_do(&mut self) {
         let rests = self.is_idle() && self.do_others_rest();
         if let Role::Leader(leader) = &mut self.role {
@@ -122,7 +130,7 @@ impl Replica {
             && quorum::agreed(self.memberships.members(), is_there) == Some(true)
     }
 
-    /// The host lost the node of `peer`, or hears it again.
+    /// Handles the host's report that the node of `peer` became unreachable or reachable.
     pub(crate) fn heed_support(&mut self, peer: ReplicaId, is_there: bool) {
         if bugs::is_on(Bug::SleepsThroughLoss) {
             return;
@@ -134,8 +142,9 @@ impl Replica {
         }
     }
 
-    /// All followers of a node lose it at once. They campaign one after the other, and before who still has its timeout
-    /// to wait out.
+    /// Wakes a quiescent follower whose leader's node became unreachable. All followers of that node notice
+    /// this at once, so they campaign after a random delay. The delay omits `election_timeout_min`, so they
+    /// go ahead of replicas that still have to wait out a full timeout.
     fn lose_leader(&mut self) {
         let spread = self.options.election_timeout_max - self.options.election_timeout_min;
         let wait = self.rng.duration(Duration::ZERO, spread) + self.options.campaign_delay;
@@ -147,7 +156,8 @@ impl Replica {
     }
 }
 
-/// News of a member's node end the leader's rest: who is back may lack something, and who is gone may leave no quorum.
+/// Records a change in the reachability of a peer's node, and wakes the leader. A peer that returns may lack
+/// entries, and one that disappears may leave no quorum.
 fn heed_peer(leader: &mut Leader, peer: ReplicaId, is_there: bool) {
     if let Some(peer) = leader.peer(peer)
         && peer.is_lost == is_there
@@ -158,7 +168,8 @@ fn heed_peer(leader: &mut Leader, peer: ReplicaId, is_there: bool) {
 }
 
 impl Leader {
-    /// Its rest ends, and what the others said of theirs is void: somebody may have ended his.
+    /// Wakes a quiescent leader. It discards the peers' reports of quiescence, because any of them may have
+    /// woken up too.
     pub(crate) fn stir(&mut self) {
         if std::mem::take(&mut self.rests) {
             let peers = self.peers.iter_mut();

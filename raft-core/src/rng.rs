@@ -1,19 +1,21 @@
-//! The crate's only source of randomness: SplitMix64, seeded by the host, so that a run can be repeated.
-//! Used to spread election timeouts; nothing here is fit for secrets.
+//! The crate's only source of randomness, a SplitMix64 generator. The host seeds it, so that runs are
+//! reproducible.
+//!
+//! It is used to randomize election timeouts, and is not cryptographically secure.
 
 use std::time::Duration;
 
-/// A seeded stream of numbers.
+/// A seeded pseudorandom number generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// Starts a stream; equal seeds give equal streams.
+    /// Creates a generator. Equal seeds produce equal sequences.
     pub(crate) fn new(seed: u64) -> Rng {
         Rng(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -22,7 +24,7 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A duration in `min..max`.
+    /// Returns a random duration in `min..max`.
     pub(crate) fn duration(&mut self, min: Duration, max: Duration) -> Duration {
         let span = u64::try_from((max - min).as_nanos()).expect("timeouts are below 584 years");
         min + Duration::from_nanos(self.next() % span)

@@ -1,12 +1,12 @@
-//! What a replica is at the moment, and the state that only that role has. Transitions go through `become_*`
-//! here; each resets what the role before owned.
+//! The roles of a replica, and the state that belongs to each. All transitions go through the `become_*`
+//! methods, which discard the state of the previous role.
 //!
 //! ```text
 //!                  timeout              quorum would vote           quorum voted
 //!   Follower ---------------> PreCandidate -----------> Candidate ---------------> Leader
 //!      ^                           |                        |                         |
 //!      +---------------------------+------------------------+-------------------------+
-//!     a leader is heard, a higher term is seen, the campaign is lost, or the quorum is out of contact
+//!     a leader's message arrives, a higher term is seen, the election is lost, or the quorum is unreachable
 //! ```
 
 use crate::bugs::{self, Bug};
@@ -18,7 +18,7 @@ use crate::replica::Replica;
 use crate::types::{HardState, Index, Instant, Payload, ReplicaId, Round, Stamp, Term};
 use std::time::Duration;
 
-/// A replica's role with the state it owns.
+/// A replica's role, with the state that belongs to that role.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     Follower(Follower),
@@ -27,38 +27,40 @@ pub(crate) enum Role {
     Leader(Box<Leader>),
 }
 
-/// Follows a leader, or waits for one.
+/// The state of a replica that follows a leader or waits for one.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
-    /// Who leads this term, if known.
+    /// The leader of the current term, if known.
     pub(crate) leader: Option<ReplicaId>,
-    /// When the leader was last heard in this term.
+    /// The time of the last message from the leader in this term.
     pub(crate) contact: Option<Instant>,
-    /// How much silence it bears, drawn anew for each term.
+    /// The election timeout, which is drawn at random for each term.
     pub(crate) timeout: Duration,
-    /// When to campaign.
+    /// The time at which the follower starts to campaign.
     pub(crate) deadline: Instant,
-    /// Our log is known to equal the leader's up to here, durable or not.
+    /// The last index at which this log is known to match the leader's. It may not be durable yet.
     pub(crate) matched: Index,
-    /// To be acknowledged as soon as it is durable; the write that makes it so had already left.
+    /// An index to acknowledge as soon as it is durable. The acknowledgement could not be attached to its
+    /// write, because that was already in flight.
     pub(crate) owed: Option<Index>,
-    /// It waits for nothing: see `resting.rs`.
+    /// Whether the follower is quiescent, with its timers paused. See `resting.rs`.
     pub(crate) rests: bool,
-    /// Its leader lacks what is committed here: see `lapses.rs`.
+    /// Whether the follower has stopped responding because its leader lacks committed entries. See
+    /// `lapses.rs`.
     pub(crate) is_silent: bool,
 }
 
-/// Collects votes, or promises of votes.
+/// The state of a replica that is collecting votes or pre-votes.
 #[derive(Clone, Debug)]
 pub(crate) struct Campaign {
-    /// Who answered what; each voter once.
+    /// The responses so far, at most one per voter. `true` is a granted vote.
     pub(crate) answers: Vec<(ReplicaId, bool)>,
-    /// When to begin again.
+    /// The time at which the campaign times out and starts again.
     pub(crate) deadline: Instant,
 }
 
 impl Campaign {
-    /// Records an answer. The first one counts.
+    /// Records a voter's response. Only its first response counts.
     pub(crate) fn record(&mut self, voter: ReplicaId, granted: bool) {
         if self.answer(voter).is_none() {
             self.answers.push((voter, granted));
@@ -71,26 +73,27 @@ impl Campaign {
     }
 }
 
-/// Leads.
+/// The state of a leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
-    /// Every other member, in id order.
+    /// The replication state of every other member, in ID order.
     pub(crate) peers: Vec<Peer>,
-    /// The first entry of this term: until it is committed no read is granted and nothing older is counted.
+    /// The index of the first entry of this term. Until it is committed, the leader grants no reads and
+    /// commits no older entries.
     pub(crate) first: Index,
-    /// When to contact the peers again.
+    /// The time at which the next heartbeat is due.
     pub(crate) heartbeat_at: Instant,
-    /// The last round of contact that left.
+    /// The last heartbeat round that was sent.
     pub(crate) round: Round,
-    /// When the last rounds left.
+    /// The send times of the most recent heartbeat rounds.
     pub(crate) rounds: Rounds,
     pub(crate) reads: Reads,
-    /// No lease reads for the rest of this term.
+    /// Whether lease reads are disabled for the remainder of this term, because of a leadership transfer.
     pub(crate) is_lease_given_up: bool,
     pub(crate) transfer: Option<Transfer>,
-    /// Something may be sendable; cleared by `ready`.
+    /// Whether there may be appends to send. `ready` clears it.
     pub(crate) sends_due: bool,
-    /// Everybody rests: see `resting.rs`.
+    /// Whether the group is quiescent. See `resting.rs`.
     pub(crate) rests: bool,
 }
 
@@ -99,7 +102,8 @@ impl Leader {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// A value of each member's: ours, a peer's, or the least there is for somebody unknown.
+    /// Returns a value for member `id`, for use in a quorum calculation. This is `own.1` for the leader
+    /// itself, `of_peer` for a peer, and the default (lowest) value for an unknown ID.
     pub(crate) fn of_member<T: Default>(
         &self,
         id: ReplicaId,
@@ -114,13 +118,13 @@ impl Leader {
     }
 }
 
-/// Leadership is being handed over.
+/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Transfer {
     pub(crate) target: ReplicaId,
-    /// When to give up and accept proposals again.
+    /// The time at which the leader abandons the transfer and accepts proposals again.
     pub(crate) deadline: Instant,
-    /// The target was told; it campaigns or the message was lost.
+    /// Whether `TimeoutNow` was sent. If so, the target is campaigning or the message was lost.
     pub(crate) told: bool,
 }
 
@@ -136,7 +140,7 @@ impl Role {
 }
 
 impl Replica {
-    /// Follows `leader` in `term`, which is this term or a later one.
+    /// Becomes a follower of `leader` in `term`, which must be the current term or a later one.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
         self.enter_term(term, None);
         self.refuse_asked(leader);
@@ -165,7 +169,8 @@ impl Replica {
         }
     }
 
-    /// Asks whether a campaign would succeed, without disturbing anyone (thesis §9.6).
+    /// Starts a pre-vote, which checks whether this replica could win an election without disrupting the
+    /// group (thesis §9.6).
     pub(crate) fn become_pre_candidate(&mut self) {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.refuse_asked(None);
@@ -179,8 +184,8 @@ impl Replica {
         self.conclude_campaign();
     }
 
-    /// Campaigns in the next term. Nothing leaves, and our own vote does not count, before the vote is
-    /// durable (I1).
+    /// Starts an election in the next term. The vote requests are not sent, and this replica's own vote does
+    /// not count, until that vote is durable (I1).
     pub(crate) fn become_candidate(&mut self, transfer: bool) {
         assert!(!self.is_leader(), "a leader does not campaign");
         assert!(
@@ -198,7 +203,7 @@ impl Replica {
         }
     }
 
-    /// Leads the term whose votes were won, beginning with an entry of its own (Raft §8).
+    /// Becomes the leader after winning an election, and appends a no-op entry of the new term (Raft §8).
     pub(crate) fn become_leader(&mut self) {
         assert!(
             matches!(self.role, Role::Candidate(_)) && self.writes.hard_durable() == self.hard,

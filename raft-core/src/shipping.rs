@@ -1,5 +1,7 @@
-//! The leader's side of snapshots: which were ordered from the host, how they fared, which are wanted no more.
-//! When a peer needs one is decided in `progress.rs`; what is done with one that arrives, in `installing.rs`.
+//! The leader's side of snapshots: tracks the snapshots that it has ordered from the host, their results, and
+//! their cancellation.
+//!
+//! `progress.rs` decides when a peer needs a snapshot, and `installing.rs` handles one that arrives.
 
 use crate::ready::{OrderId, SnapshotOrder, SnapshotOutcome};
 use crate::replica::Replica;
@@ -7,7 +9,7 @@ use crate::role::Role;
 use crate::types::{Index, ReplicaId, Term};
 use std::collections::BTreeMap;
 
-/// The orders that the host has and has not answered. At most one per peer.
+/// The snapshot orders that the host has not completed yet. There is at most one per peer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shipments {
     last: OrderId,
@@ -15,11 +17,12 @@ pub(crate) struct Shipments {
 }
 
 impl Shipments {
-    /// A new order for `peer`.
+    /// Creates and records a snapshot order for `peer`.
     pub(crate) fn order(&mut self, peer: ReplicaId, term: Term, at_least: Index) -> SnapshotOrder {
         self.last = OrderId(self.last.0 + 1);
         let id = self.last;
-        // One that is open for this peer was given up: `take_cancelled` ran since, or the peer would still await it.
+        // No order can be open for this peer. The peer is not waiting for one, and `take_cancelled` has
+        // removed any that was abandoned.
         let before = self.open.insert(peer, id);
         assert!(before.is_none(), "{peer} has an order already");
         SnapshotOrder {
@@ -30,7 +33,7 @@ impl Shipments {
         }
     }
 
-    /// True while the host has orders.
+    /// Returns `true` if any snapshot order is open.
     pub(crate) fn is_busy(&self) -> bool {
         !self.open.is_empty()
     }
@@ -39,7 +42,7 @@ impl Shipments {
 impl Replica {
     pub(crate) fn conclude_order(&mut self, peer: ReplicaId, order: OrderId, outcome: SnapshotOutcome) {
         if self.shipments.open.get(&peer) != Some(&order) {
-            return; // cancelled meanwhile
+            return; // the order was cancelled in the meantime
         }
         self.shipments.open.remove(&peer);
         let (now, last) = (self.now, self.log.last().index);
@@ -56,12 +59,13 @@ impl Replica {
         }
     }
 
-    /// True when some order is wanted no more.
+    /// Returns `true` if any open snapshot order must be cancelled.
     pub(crate) fn are_orders_void(&self) -> bool {
         self.shipments.is_busy() && self.void_orders().next().is_some()
     }
 
-    /// Orders whose peer is gone or does not wait for them any more, or whose leader does not lead any more.
+    /// Removes and returns the snapshot orders that must be cancelled, because the peer has left or does not
+    /// need the snapshot, or because this replica lost leadership.
     pub(crate) fn take_cancelled(&mut self) -> Vec<OrderId> {
         if !self.shipments.is_busy() {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Tests of the whole crate: the scripts under testscripts/, seeded chaos, pure parts against models, a smoke
-//! test.
+//! Tests of the whole crate: the scripts in `testscripts/`, seeded chaos tests, model-based tests of the pure
+//! parts, and a smoke test.
 
 mod chaos;
 mod following;

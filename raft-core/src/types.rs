@@ -1,5 +1,7 @@
-//! The nouns of one Raft group: ids, positions, time, entries, membership.
-//! No behaviour beyond arithmetic and ordering; consensus is in `replica.rs` and the modules that it names.
+//! The basic types of a Raft group: IDs, log positions, time, entries and membership.
+//!
+//! They only provide arithmetic and ordering. The consensus logic is in `replica.rs` and the modules that it
+//! lists.
 
 use crate::limits::ENTRY_OVERHEAD_BYTES;
 use bytes::Bytes;
@@ -8,55 +10,55 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A leadership term (Raft §5.1). Term 0 is before any election.
+/// A leadership term (Raft §5.1). Term 0 precedes the first election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Term(pub u64);
 
 impl Term {
-    /// The term after this one.
+    /// Returns the next term.
     pub fn next(self) -> Term {
         Term(self.0 + 1)
     }
 }
 
-/// A position in the log. The first entry has index 1; 0 is before the log.
+/// A position in the log. The first entry has index 1, and index 0 is the position before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Index(pub u64);
 
 impl Index {
-    /// The position after this one.
+    /// Returns the next index.
     pub fn next(self) -> Index {
         Index(self.0 + 1)
     }
 
-    /// The position before this one; index 0 has none and stays 0.
+    /// Returns the previous index, or 0 if this index is 0.
     pub fn previous(self) -> Index {
         Index(self.0.saturating_sub(1))
     }
 }
 
-/// Names an entry: no two different entries of a group ever share one (Raft §5.3). Printed `42@3`: index 42
-/// of term 3.
+/// The term and index of a log entry, which identify it uniquely within a group (Raft §5.3). Index 42 of term
+/// 3 is printed as `42@3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct EntryId {
-    /// The term of the leader that proposed it. Compared first: ordering is Raft's "more up to date"
-    /// (§5.4.1).
+    /// The term of the leader that proposed the entry. The term is compared first, so the order of IDs is
+    /// Raft's "more up to date" (§5.4.1).
     pub term: Term,
-    /// Its position.
+    /// The entry's position in the log.
     pub index: Index,
 }
 
 impl EntryId {
-    /// The position before every log.
+    /// The ID of the position before the first entry of any log.
     pub const ZERO: EntryId = EntryId {
         term: Term(0),
         index: Index(0),
     };
 
-    /// Names the entry at `index` of `term`.
+    /// Returns the ID of the entry with the given term and index.
     pub fn new(term: u64, index: u64) -> EntryId {
         EntryId {
             term: Term(term),
@@ -65,12 +67,14 @@ impl EntryId {
     }
 }
 
-/// One member of one group on one node. Never reused: removing a replica and adding it again makes a new id.
+/// The ID of one member of one group on one node. IDs are never reused, so a replica that is removed and
+/// added again gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReplicaId(pub u64);
 
-/// The node a replica lives on. Opaque to this crate: membership carries it so that the host can route.
+/// The ID of the node that hosts a replica. This crate only stores it in the membership, so that the host can
+/// route messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct NodeId(pub u64);
@@ -97,35 +101,36 @@ impl Sub for Instant {
     }
 }
 
-/// The proposer's wall clock in milliseconds, carried with every command and never interpreted here.
-/// The state machine derives the group clock from it (the largest stamp applied).
+/// A timestamp from the proposer's wall clock, in milliseconds. Every command carries one, but this crate
+/// never interprets it. The state machine uses the largest applied stamp as the group clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp(pub u64);
 
-/// One log record.
+/// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name.
+    /// The entry's term and index.
     pub id: EntryId,
-    /// What it carries.
+    /// The entry's contents.
     pub payload: Payload,
 }
 
-/// What an entry carries.
+/// The contents of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Nothing: a new leader's first entry, which lets it commit its predecessors' entries (Raft §8), or a
-    /// pure stamp.
+    /// An entry without a command. A new leader appends one so that it can commit the entries of earlier
+    /// terms (Raft §8). It is also used to replicate just a timestamp.
     Noop(Stamp),
-    /// Opaque bytes for the state machine, with the stamp of the leader that proposed them.
+    /// A command for the state machine as opaque bytes, with the timestamp of the leader that proposed it.
     Command(Stamp, Bytes),
-    /// A new membership, effective as soon as it is appended (Raft §6). Boxed: it is rare, and every entry would be as
-    /// large as it.
+    /// A new membership, which takes effect as soon as it is appended (Raft §6). It is boxed because it is
+    /// rare and would otherwise enlarge every entry.
     Membership(Box<Membership>),
 }
 
 impl Entry {
-    /// Bytes this entry counts for in every limit: payload plus a fixed overhead.
+    /// Returns the size in bytes that this entry counts for in all limits, which is its payload plus a fixed
+    /// overhead.
     pub fn cost(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match &self.payload {
@@ -136,24 +141,28 @@ impl Entry {
     }
 }
 
-/// Who is in the group. Simple when `outgoing` is empty, joint otherwise (Raft §6): then both halves must
-/// agree. How one follows from another is in `membership.rs`.
+/// The members of a group and their roles.
+///
+/// A membership is *simple* if `outgoing` is empty, and *joint* otherwise (Raft §6). A joint membership needs
+/// a majority of both the incoming and the outgoing voters. [`Membership::changed`] derives one membership
+/// from another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Membership {
-    /// The voters of the (incoming) configuration.
+    /// The voters. In a joint membership, these are the voters of the incoming configuration.
     pub voters: BTreeSet<ReplicaId>,
-    /// The voters of the outgoing configuration while joint; empty otherwise.
+    /// The voters of the outgoing configuration of a joint membership. Empty in a simple membership.
     pub outgoing: BTreeSet<ReplicaId>,
-    /// Replicas that receive the log and do not count in the (incoming) configuration. A voter of the outgoing
-    /// half that is among them is being demoted: it counts until the joint membership is left.
+    /// The replicas that receive the log but do not vote in the incoming configuration. A learner that is
+    /// also in `outgoing` is being demoted, and still counts as a voter until the group leaves the joint
+    /// membership.
     pub learners: BTreeSet<ReplicaId>,
-    /// Where each of them lives. Exactly the ids named above.
+    /// The node of each member. The keys are exactly the IDs in `voters`, `outgoing` and `learners`.
     pub nodes: BTreeMap<ReplicaId, NodeId>,
 }
 
 impl Membership {
-    /// A simple membership of voters.
+    /// Creates a simple membership in which all the given replicas are voters.
     pub fn of_voters(voters: impl IntoIterator<Item = (ReplicaId, NodeId)>) -> Membership {
         let nodes: BTreeMap<ReplicaId, NodeId> = voters.into_iter().collect();
         Membership {
@@ -163,42 +172,42 @@ impl Membership {
         }
     }
 
-    /// True while two configurations must both agree.
+    /// Returns `true` if this is a joint membership, in which two configurations must both agree.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// True for a voter of either half.
+    /// Returns `true` if `replica` is a voter of the incoming or the outgoing configuration.
     pub fn is_voter(&self, replica: ReplicaId) -> bool {
         self.voters.contains(&replica) || self.outgoing.contains(&replica)
     }
 
-    /// Every replica named, in id order.
+    /// Returns all members, including learners, in ID order.
     pub fn replicas(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.nodes.keys().copied()
     }
 }
 
-/// What a replica must never forget: its term and its vote in it (Raft §5.2).
+/// The current term and vote, which a replica must store durably (Raft §5.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HardState {
     /// The latest term this replica has seen.
     pub term: Term,
-    /// Who got its vote in that term.
+    /// The candidate that this replica voted for in `term`, if any.
     pub vote: Option<ReplicaId>,
 }
 
-/// Numbers one replica's log writes; grows by one with each write.
+/// The sequence number of a replica's log write. It increases by one with each write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// The host's name for a batch of reads that wait together. Never reused by one replica.
+/// The ID that the host assigns to a batch of reads. The host must not reuse an ID with the same replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// Numbers a leader's rounds of contact (heartbeats that confirm leadership for reads). Never reused within a
-/// term.
+/// The sequence number of a leader's round of heartbeats. Rounds confirm leadership for reads. A number is
+/// never reused within a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 

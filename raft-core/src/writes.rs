@@ -1,19 +1,25 @@
-//! Which part of the log and of the hard state is durable: the writes handed to the host and not yet completed. It keeps
-//! `durable <= submitted <= last` (I4) true of *the log as it is now*, also when entries of a write that is still on its way to
-//! the disk are overwritten.
+//! Tracks the log writes in flight, and from them which entries, term and vote are durable.
 //!
-//! **Entries that are replaced while they are being written.** (1) Entry 5@2 is in write 1, in flight. (2) A leader of term 3
-//! replaces it by 5@3, in write 2. (3) Write 1 completes. Index 5 is on the disk, but it is 5@2, and saying "5 is durable" would
-//! acknowledge an entry that a crash now would lose. So cutting the log clips what every write in flight covers: write 1 now
-//! covers only up to 4, and 5 becomes durable with write 2. See
-//! testscripts/durability/an_overwritten_write_in_flight_does_not_acknowledge_its_successor.txt.
+//! It maintains `durable <= submitted <= last` (I4) for *the current log*, even if entries are overwritten
+//! while their write is in flight.
 //!
-//! **Several inputs before one `ready`.** They share one write. That is safe because a write says what the *state* is after all
-//! of them, and each message in `then_send` needs only that state or a later one to be durable.
-//! * Two appends of one term: the later acknowledgement covers the earlier, both are true once all entries are there.
-//! * A truncating append after an append: a truncation comes only with a newer term, and a newer term removes every message of
-//!   older terms that has not been taken (`forget_older_terms`), so nothing acknowledges the entries lost.
-//! * Votes in two terms: the same rule removes the older grant; its candidate has lost by then anyway.
+//! **Entries that are replaced while they are being written.** Suppose that entry 5@2 is in write 1, which is
+//! in flight. A leader of term 3 replaces it with 5@3, in write 2. Then write 1 completes. The disk now has
+//! index 5, but it holds 5@2. Reporting index 5 as durable would acknowledge an entry that a crash would
+//! lose. So removing a suffix of the log also clips what each write in flight covers. Write 1 then only
+//! covers up to index 4, and index 5 becomes durable with write 2. See
+//! `testscripts/durability/an_overwritten_write_in_flight_does_not_acknowledge_its_successor.txt`.
+//!
+//! **Several inputs before one `ready`.** These inputs share one write. That is safe because the write holds
+//! the *state* after all of them, and each message in `then_send` only needs that state, or a later one, to
+//! be durable. There are three cases:
+//!
+//! * Two appends in one term. The later acknowledgement covers the earlier one, and both are true once all
+//!   entries are durable.
+//! * An append that overwrites the entries of an earlier append. This only happens in a newer term, and a
+//!   newer term drops all queued messages of older terms (`forget_older_terms`). So the overwritten entries
+//!   are never acknowledged.
+//! * Votes in two terms. The same rule drops the older grant, whose candidate has lost by then anyway.
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;
@@ -23,7 +29,7 @@ use crate::ready::{LogWrite, Snapshot};
 use crate::types::{HardState, Index, ReplicaId, Term, WriteId};
 use std::collections::VecDeque;
 
-/// The writes of one replica.
+/// The state of one replica's log writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Writes {
     last_id: WriteId,
@@ -32,9 +38,9 @@ pub(crate) struct Writes {
     hard_submitted: HardState,
     hard_durable: HardState,
     flights: VecDeque<Flight>,
-    /// For the next write: takes the place of log and state.
+    /// The snapshot that replaces the log and the state in the next write.
     install: Option<Box<Snapshot>>,
-    /// Messages for the next write.
+    /// The messages to attach to the next write.
     then_send: Vec<Envelope>,
 }
 
@@ -43,12 +49,12 @@ pub(crate) struct Writes {
 struct Flight {
     id: WriteId,
     hard_state: HardState,
-    /// When this write is durable, so is the log as it is now up to here.
+    /// The last index of the current log that is durable once this write is.
     covers: Index,
 }
 
 impl Writes {
-    /// Everything restored is durable.
+    /// Creates the state for a restored replica, whose `hard_state` and log up to `last` are durable.
     pub(crate) fn new(hard_state: HardState, last: Index) -> Writes {
         Writes {
             last_id: WriteId(0),
@@ -62,27 +68,27 @@ impl Writes {
         }
     }
 
-    /// The last index handed to the host.
+    /// Returns the last index that was handed to the host for writing.
     pub(crate) fn submitted(&self) -> Index {
         self.submitted
     }
 
-    /// The last index that is durable.
+    /// Returns the last index that is durable.
     pub(crate) fn durable(&self) -> Index {
         self.durable
     }
 
-    /// The term and vote that a crash would leave.
+    /// Returns the durable term and vote, which would survive a crash.
     pub(crate) fn hard_durable(&self) -> HardState {
         self.hard_durable
     }
 
-    /// The host has writes that it has not completed.
+    /// Returns `true` if the host has not completed all writes yet.
     pub(crate) fn is_any_in_flight(&self) -> bool {
         !self.flights.is_empty()
     }
 
-    /// True when `ready` has something to write.
+    /// Returns `true` if `ready` has something to write.
     pub(crate) fn is_due(&self, hard_state: HardState, last: Index) -> bool {
         hard_state != self.hard_submitted
             || last > self.submitted
@@ -90,8 +96,8 @@ impl Writes {
             || self.install.is_some()
     }
 
-    /// Queues a message that asserts what the next write makes durable. A newer acknowledgement replaces an
-    /// older.
+    /// Queues a message to be sent once the next write is durable. A newer acknowledgement replaces an older
+    /// one.
     pub(crate) fn send_after(&mut self, envelope: Envelope) {
         if let Message::AppendReply(AppendOutcome::Matched { index }) = envelope.message
             && let Some(older) = self.queued_acknowledgement(envelope.to)
@@ -112,12 +118,14 @@ impl Writes {
         }
     }
 
-    /// Drops queued messages of terms before `term`: what they assert may not be in the write any more.
+    /// Drops the queued messages of terms before `term`, because the next write may not contain the state
+    /// that they claim.
     pub(crate) fn forget_older_terms(&mut self, term: Term) {
         self.then_send.retain(|envelope| envelope.term >= term);
     }
 
-    /// The log was cut: the entries at and after `first` are other entries now.
+    /// Records that the entries at and after `first` were removed, so that earlier writes do not count for
+    /// their replacements.
     pub(crate) fn clip(&mut self, first: Index) {
         let kept = first.previous();
         self.submitted = self.submitted.min(kept);
@@ -130,15 +138,16 @@ impl Writes {
         }
     }
 
-    /// A snapshot takes the log's place with the next write. Until that is durable, only what is committed (up to
-    /// `commit`) can be said of the log as it is now: the snapshot holds it too.
+    /// Schedules a snapshot to replace the log in the next write. Until that write is durable, only entries
+    /// up to `commit` can count as durable, because only they are certain to be in the snapshot too.
     pub(crate) fn install(&mut self, snapshot: Snapshot, commit: Index) {
         assert!(self.install.is_none(), "one install at a time");
         self.clip(commit.next());
         self.install = Some(Box::new(snapshot));
     }
 
-    /// Everything accepted and not yet submitted, as one write.
+    /// Returns one write with everything that is accepted but not yet submitted, or `None` if there is
+    /// nothing to write.
     pub(crate) fn take(&mut self, hard_state: HardState, log: &mut Log, commit: Index) -> Option<LogWrite> {
         let last = log.last().index;
         if !self.is_due(hard_state, last) {
@@ -171,7 +180,7 @@ impl Writes {
         Some(write)
     }
 
-    /// Write `id`, and every write before it, is durable.
+    /// Records that write `id` and all earlier writes are durable.
     pub(crate) fn complete(&mut self, id: WriteId) {
         let oldest = self.flights.front().map(|flight| flight.id);
         assert!(

@@ -1,5 +1,7 @@
-//! What must hold over all replicas together, whatever was lost, reordered or crashed (Raft, figure 3).
-//! It sees every disk and every memory at once, which no replica does.
+//! Checks Raft's safety properties across all replicas (figure 3 of the paper), which must hold despite
+//! losses, reordering and crashes.
+//!
+//! Unlike a replica, the checker can see the disks and memory of all replicas at once.
 
 use super::host::{Disk, Host};
 use crate::{
@@ -10,34 +12,35 @@ use crate::{ReadGrant, ReadId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The history that the rules speak about.
+/// Records the history of a test cluster, and asserts Raft's safety properties against it.
 #[derive(Debug, Default)]
 pub struct Checker {
-    /// Election safety: who led each term.
+    /// The leader of each term, to check election safety.
     leaders: BTreeMap<Term, ReplicaId>,
-    /// Log matching: each entry ever written, with the one before it.
+    /// Each entry that was ever written, with the ID of its predecessor, to check log matching.
     entries: BTreeMap<EntryId, (EntryId, Entry)>,
-    /// State machine safety: what was committed, from index 1 on, and in which term that was first known.
+    /// The committed entries from index 1 on, each with the term in which it was first known to be committed,
+    /// to check state machine safety.
     committed: Vec<(EntryId, Term)>,
-    /// When each of them was first known to be committed.
+    /// The time at which each entry of `committed` was first known to be committed.
     times: Vec<Instant>,
     now: Instant,
-    /// The commit index of each leader when it was last looked at.
+    /// The commit index of each term's leader at the last check.
     looked_at: BTreeMap<Term, Index>,
-    /// How far each read must see.
+    /// The lowest index that each read must see.
     reads: BTreeMap<ReadId, Index>,
-    /// The committed memberships, from the first one on.
+    /// The committed memberships by log index, starting with the initial one.
     memberships: BTreeMap<Index, Membership>,
-    /// A test appended a membership that no leader would.
+    /// Whether a test has appended a membership without the usual checks.
     is_forced: bool,
-    /// How many snapshots took a state's place.
+    /// The number of snapshots that were passed to a replica for installation.
     installs: u64,
-    /// Some disk forgot what was on it: no rule holds.
+    /// Whether all checks are disabled, because a disk was rolled back and the properties cannot hold.
     is_off: bool,
 }
 
 impl Checker {
-    /// One that checks nothing.
+    /// Creates a checker that checks nothing.
     pub fn off() -> Checker {
         Checker {
             is_off: true,
@@ -45,37 +48,37 @@ impl Checker {
         }
     }
 
-    /// The last index that any leader has committed.
+    /// Returns the last index that any leader has committed.
     pub fn committed(&self) -> Index {
         Index(self.committed.len() as u64)
     }
 
-    /// How many snapshots were offered for installation.
+    /// Returns the number of snapshots that were passed to a replica for installation.
     pub fn installs(&self) -> u64 {
         self.installs
     }
 
-    /// How many terms had a leader.
+    /// Returns the number of terms that had a leader.
     pub fn terms(&self) -> u64 {
         self.leaders.len() as u64
     }
 
-    /// How many memberships were committed after the first one.
+    /// Returns the number of memberships that were committed after the initial one.
     pub fn memberships(&self) -> u64 {
         self.memberships.len() as u64 - 1
     }
 
-    /// The group begins with this membership.
+    /// Records the group's initial membership.
     pub fn on_founded(&mut self, membership: &Membership) {
         self.memberships.insert(Index(0), membership.clone());
     }
 
-    /// A test appended a membership, against the rules perhaps.
+    /// Records that a test appended a membership that may violate I9, and stops checking I9.
     pub fn on_forced(&mut self) {
         self.is_forced = true;
     }
 
-    /// I9: what is committed follows from what was committed before.
+    /// Asserts that a committed membership may follow the previous committed one (I9).
     fn on_membership(&mut self, index: Index, membership: &Membership) {
         let before = self.memberships.range(..index).next_back();
         let (since, before) = before.expect("the first one stays");
@@ -86,12 +89,13 @@ impl Checker {
         self.memberships.insert(index, membership.clone());
     }
 
-    /// It is `now`.
+    /// Sets the current time.
     pub fn on_time(&mut self, now: Instant) {
         self.now = now;
     }
 
-    /// A read arrived: it must see everything committed by now, by whomever, or by `age` before now.
+    /// Records the arrival of a read. It must see every entry that any leader had committed `age` before
+    /// `now`.
     pub fn on_read(&mut self, read: ReadId, now: Instant, age: Duration) {
         if self.is_off {
             return;
@@ -109,7 +113,11 @@ impl Checker {
         Index(before as u64)
     }
 
-    /// A read was granted.
+    /// Checks a granted read.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the grant's index is stale, or if the read was not recorded with `on_read`.
     pub fn on_grant(&mut self, grant: ReadGrant) {
         if self.is_off {
             return;
@@ -121,7 +129,11 @@ impl Checker {
         );
     }
 
-    /// An entry was handed to a disk, following `previous`.
+    /// Records that `entry` was submitted to a disk, following `previous`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an entry with the same ID had different contents or a different predecessor.
     pub fn on_written(&mut self, previous: EntryId, entry: &Entry) {
         if self.is_off {
             return;
@@ -134,7 +146,7 @@ impl Checker {
         assert_eq!(known.1, *entry, "log matching: the entry {}", entry.id);
     }
 
-    /// A disk was made by the test: what it calls committed is.
+    /// Records a disk that the test constructed. Its entries up to its commit index count as committed.
     pub fn on_restored(&mut self, disk: &Disk) {
         for index in self.committed().0 + 1..=disk.commit.max(disk.truncated.index).0 {
             let index = Index(index);
@@ -147,7 +159,11 @@ impl Checker {
         }
     }
 
-    /// An entry is applied.
+    /// Checks an entry that `host` applies.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the entry is not committed, is not durable on `host`, or is a membership that violates I9.
     pub fn on_applied(&mut self, host: &Host, entry: &Entry) {
         if self.is_off {
             return;
@@ -171,7 +187,11 @@ impl Checker {
         );
     }
 
-    /// A snapshot takes the place of a replica's state.
+    /// Checks a snapshot that is passed to replica `id` for installation.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the snapshot's last entry is not committed.
     pub fn on_installed(&mut self, id: ReplicaId, snapshot: EntryId) {
         if self.is_off {
             return;
@@ -186,7 +206,11 @@ impl Checker {
         );
     }
 
-    /// A message leaves: what it asserts must be on the disk of its sender.
+    /// Checks a message that `host` sends.
+    ///
+    /// # Panics
+    ///
+    /// Panics if it is a vote or an acknowledgement whose state is not on the sender's disk.
     pub fn on_leaving(&self, host: &Host, envelope: &Envelope) {
         if self.is_off {
             return;
@@ -213,7 +237,12 @@ impl Checker {
         );
     }
 
-    /// Looks at a replica after an event.
+    /// Checks replica `id` after an event.
+    ///
+    /// # Panics
+    ///
+    /// Panics if it is a second leader of its term, leads without a committed entry, or commits an entry that
+    /// is not durable on a quorum.
     pub fn check(&mut self, hosts: &BTreeMap<ReplicaId, Host>, id: ReplicaId) {
         if self.is_off {
             return;
@@ -221,7 +250,8 @@ impl Checker {
         let host = &hosts[&id];
         let Some(replica) = &host.replica else { return };
         let term = replica.hard.term;
-        // A leader may commit its own removal and follow within one event.
+        // Also check a former leader of this term, because a leader may commit its own removal and step down
+        // within one event.
         if !replica.is_leader() && self.leaders.get(&term) != Some(&id) {
             return;
         }
@@ -231,10 +261,11 @@ impl Checker {
         self.check_commit(hosts, replica);
     }
 
-    /// Leader completeness: a leader has every entry that was committed in an earlier term.
+    /// Asserts leader completeness, which means that a leader has every entry that was committed in an
+    /// earlier term.
     fn check_completeness(&mut self, replica: &Replica) {
         let term = replica.hard.term;
-        // Log matching makes the last one stand for all before it.
+        // By log matching, it is enough to check the last such entry.
         let Some((id, _)) = self
             .committed
             .iter()
@@ -251,7 +282,8 @@ impl Checker {
         );
     }
 
-    /// What a leader commits must be on the disks of a majority of every half.
+    /// Asserts that a leader's newly committed entries are on the disks of a majority of every configuration,
+    /// and records them.
     fn check_commit(&mut self, hosts: &BTreeMap<ReplicaId, Host>, replica: &Replica) {
         let term = replica.hard.term;
         let commit = replica.marks.commit;

@@ -1,5 +1,7 @@
-//! Replicas, their disks, and the links between them. Every public call is one event: it is followed by
-//! `ready`, its outputs are carried out and told to the transcript, and the global rules are checked.
+//! An in-process cluster of replicas, with their disks and the links between them.
+//!
+//! Each input is one event. After it, the cluster calls `ready`, performs the outputs, records them in the
+//! transcript, and checks the global safety properties.
 
 use super::checker::Checker;
 use super::host::{Arriving, Disk, Host};
@@ -15,58 +17,68 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::time::Duration;
 
-/// A link's two ends: from, to.
+/// A directed link, as the sender's and the receiver's ID.
 pub type Link = (ReplicaId, ReplicaId);
 
-/// A group under test.
+/// A Raft group under test.
+///
+/// # Panics
+///
+/// Any method that changes a replica panics if that violates a safety property. Most methods also panic if
+/// they are given the ID of a replica that does not exist.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The replicas, up or down.
+    /// All replicas, whether running or crashed.
     pub hosts: BTreeMap<ReplicaId, Host>,
-    /// Messages on their way, oldest first.
+    /// The messages in flight on each link, oldest first.
     pub links: BTreeMap<Link, VecDeque<Envelope>>,
-    /// Links that lose everything.
+    /// The links that drop all messages.
     pub cut: BTreeSet<Link>,
-    /// Cold entries asked for and not yet answered.
+    /// The pending log fetches, each with the replica that requested it.
     pub fetches: Vec<(ReplicaId, LogFetch)>,
-    /// Snapshots ordered, and not yet there.
+    /// The snapshots that were ordered and have not been delivered yet.
     pub parcels: Vec<Parcel>,
-    /// The true time.
+    /// The true time, from which each replica's clock is derived.
     pub now: Instant,
-    /// How fast a replica's clock runs, in percent of the true one; 100 if it is not named.
+    /// The speed of each replica's clock, in percent of true time. The default is 100.
     pub rates: BTreeMap<ReplicaId, u64>,
-    /// Replicas whose process stands still: they get nothing, and their clock goes on.
+    /// The replicas whose process is paused. They receive no messages or ticks, but their clock keeps
+    /// running.
     pub paused: BTreeSet<ReplicaId>,
-    /// Replicas whose disk hangs: nothing becomes durable.
+    /// The replicas whose disk is hung, so that no write becomes durable.
     pub hanging: BTreeSet<ReplicaId>,
-    /// A disk was replaced: replicas may report lapses.
+    /// Whether a disk was replaced, which allows replicas to report state losses.
     pub has_forgotten: bool,
-    /// What they reported.
+    /// The state losses that replicas have reported.
     pub lapses: Vec<Lapse>,
-    /// Committed entries are applied as soon as they are handed out.
+    /// Whether committed entries are applied as soon as they are handed out.
     pub apply_at_once: bool,
-    /// Replicas whose outputs wait: several inputs then share one `ready`.
+    /// The replicas whose outputs are held back, so that several inputs share one `ready`.
     pub held: BTreeSet<ReplicaId>,
-    /// The rules over all replicas.
+    /// The checker of the global safety properties.
     pub checker: Checker,
     options: Options,
     seed: u64,
     transcript: Option<Vec<String>>,
 }
 
-/// An ordered snapshot.
+/// A snapshot that was ordered and has not been delivered yet.
 #[derive(Clone, Debug)]
 pub struct Parcel {
-    /// Who sends it.
+    /// The sending replica.
     pub from: ReplicaId,
-    /// The order.
+    /// The leader's order for this snapshot.
     pub order: SnapshotOrder,
-    /// What was read for it, once it was.
+    /// The snapshot, once it has been read from the sender's disk.
     pub snapshot: Option<Snapshot>,
 }
 
 impl Cluster {
-    /// A group born with `membership`, on empty disks. All replicas are up.
+    /// Creates a group with `membership` on empty disks, and starts all replicas.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `options` is invalid.
     pub fn new(membership: Membership, options: Options, seed: u64) -> Cluster {
         options.check().expect("the options of a test are sound");
         let mut cluster = Cluster {
@@ -100,7 +112,8 @@ impl Cluster {
         cluster
     }
 
-    /// A simple membership: voters `1..=voters`, then learners, each on the node of its number.
+    /// Returns a simple membership with the voters `1..=voters`, followed by the learners. Each replica is on
+    /// the node with the same number.
     pub fn membership(voters: u64, learners: u64) -> Membership {
         let at_home = |id| (ReplicaId(id), NodeId(id));
         let mut membership = Membership::of_voters((1..=voters).map(at_home));
@@ -111,12 +124,12 @@ impl Cluster {
         membership
     }
 
-    /// Starts to keep a transcript.
+    /// Starts recording a transcript.
     pub fn record(&mut self) {
         self.transcript = Some(Vec::new());
     }
 
-    /// What happened since the last call.
+    /// Returns the transcript lines that were recorded since the last call.
     pub fn take_transcript(&mut self) -> Vec<String> {
         self.transcript.as_mut().map(std::mem::take).unwrap_or_default()
     }
@@ -128,12 +141,12 @@ impl Cluster {
         }
     }
 
-    /// A replica that is up.
+    /// Returns replica `id` if it is running.
     pub fn replica(&self, id: ReplicaId) -> Option<&Replica> {
         self.hosts.get(&id)?.replica.as_ref()
     }
 
-    /// The replicas that are up.
+    /// Returns the IDs of the replicas that have not crashed.
     pub fn up(&self) -> Vec<ReplicaId> {
         let up = self.hosts.values().filter(|host| host.replica.is_some());
         up.map(|host| host.id).collect()
@@ -142,7 +155,7 @@ impl Cluster {
 
 /// Inputs.
 impl Cluster {
-    /// Campaigns at once.
+    /// Makes a replica campaign at once.
     pub fn campaign(&mut self, id: ReplicaId) {
         self.input(id, |replica, now| replica.campaign(now));
     }
@@ -163,13 +176,13 @@ impl Cluster {
         self.tell_refusal(id, "proposal", result.and_then(Result::err));
     }
 
-    /// Proposes a bare stamp.
+    /// Proposes a no-op entry with a timestamp.
     pub fn propose_stamp(&mut self, id: ReplicaId, stamp: Stamp) {
         let result = self.input(id, |replica, now| replica.propose_stamp(now, stamp));
         self.tell_refusal(id, "stamp", result.and_then(Result::err));
     }
 
-    /// Proposes a change of the membership. Replicas that it adds are there, on empty disks.
+    /// Proposes a membership change. Any replica that it adds is created on an empty disk.
     pub fn change(&mut self, id: ReplicaId, changes: &[MemberChange]) {
         for change in changes {
             if let MemberChange::Add(member, _) = change {
@@ -187,7 +200,7 @@ impl Cluster {
         }
     }
 
-    /// Appends a membership at a leader, without the checks that belong to changing one.
+    /// Appends a membership at a leader, without the checks of a membership change.
     pub fn force_membership(&mut self, id: ReplicaId, membership: Membership) {
         membership
             .replicas()
@@ -201,7 +214,7 @@ impl Cluster {
         self.tell_refusal(id, "change", result.and_then(Result::err));
     }
 
-    /// Asks for a read.
+    /// Requests a read at a replica.
     pub fn read(&mut self, id: ReplicaId, read: ReadId, policy: ReadPolicy) {
         let rate = self.rate(id);
         let age = match policy {
@@ -218,24 +231,24 @@ impl Cluster {
         self.input(id, |replica, _| replica.set_campaign_delay(delay));
     }
 
-    /// Carries out the outputs of a replica that was held.
+    /// Stops holding back a replica's outputs, and performs them.
     pub fn release(&mut self, id: ReplicaId) {
         self.held.remove(&id);
         self.settle(id);
     }
 
-    /// The host of a replica does not hear the node of `peer` any more, or hears it again.
+    /// Reports to replica `id` whether the node of `peer` is reachable.
     pub fn support(&mut self, id: ReplicaId, peer: ReplicaId, is_there: bool) {
         self.input(id, |replica, now| replica.on_support(now, peer, is_there));
     }
 
-    /// Asks to hand leadership over.
+    /// Asks replica `id` to transfer leadership to `target`.
     pub fn transfer(&mut self, id: ReplicaId, target: ReplicaId) {
         let result = self.input(id, |replica, now| replica.transfer_leadership(now, target));
         self.tell_refusal(id, "transfer", result.and_then(Result::err));
     }
 
-    /// Lets the time come that a replica waits for.
+    /// Advances the time to a replica's deadline, and ticks that replica.
     pub fn tick(&mut self, id: ReplicaId) {
         let Some(deadline) = self.replica(id).and_then(Replica::deadline) else {
             self.tell(format_args!("{id} waits for nothing"));
@@ -245,17 +258,18 @@ impl Cluster {
         self.input(id, Replica::tick);
     }
 
-    /// The host of a replica is awake, and will not be so often.
+    /// Ticks a replica without advancing the time. A leader sends its heartbeat early if it is due within
+    /// `ahead`.
     pub fn tick_ahead(&mut self, id: ReplicaId, ahead: Duration) {
         self.input(id, |replica, now| replica.tick_ahead(now, ahead));
     }
 
-    /// The time that the next replica waits for.
+    /// Returns the earliest deadline of any running replica, in true time.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines().map(|(deadline, _)| deadline).min()
     }
 
-    /// What each running replica waits for, in true time.
+    /// Returns the deadline of each running replica, in true time.
     fn deadlines(&self) -> impl Iterator<Item = (Instant, ReplicaId)> + '_ {
         let running = self.hosts.values().filter(|host| !self.paused.contains(&host.id));
         running.filter_map(|host| {
@@ -268,17 +282,17 @@ impl Cluster {
         self.rates.get(&id).copied().unwrap_or(100)
     }
 
-    /// What a replica's clock says now.
+    /// Returns the current time on a replica's clock.
     fn local_time(&self, id: ReplicaId) -> Instant {
         Instant(self.now.0 * self.rate(id) / 100)
     }
 
-    /// When a replica's clock says `local`.
+    /// Returns the true time at which a replica's clock shows `local`.
     fn true_time(&self, id: ReplicaId, local: Instant) -> Instant {
         Instant((local.0 * 100).div_ceil(self.rate(id)))
     }
 
-    /// Lets time pass; whoever waits for something gets it when it is due.
+    /// Advances the time by `duration`, and ticks each replica whenever its deadline is reached.
     pub fn advance(&mut self, duration: Duration) {
         let end = self.now + duration;
         loop {
@@ -293,7 +307,7 @@ impl Cluster {
         self.now = end;
     }
 
-    /// Hands the message at `position` of a link to its receiver.
+    /// Delivers the message at `position` of a link to its receiver.
     pub fn deliver(&mut self, link: Link, position: usize) {
         let Some(envelope) = self.links.get_mut(&link).and_then(|queue| queue.remove(position)) else {
             return;
@@ -313,13 +327,15 @@ impl Cluster {
         }
     }
 
-    /// Makes the oldest write of a replica durable; its messages leave, and the replica is told.
+    /// Makes a replica's oldest write durable, sends the write's messages, and reports the completion to the
+    /// replica.
     pub fn sync(&mut self, id: ReplicaId) {
         self.persist(id);
         self.report(id);
     }
 
-    /// As `sync`, but the replica is not told yet: what its messages bring back may be there before.
+    /// Makes a replica's oldest write durable and sends its messages, but does not report the completion yet.
+    /// Responses can then arrive before the completion.
     pub fn persist(&mut self, id: ReplicaId) {
         if self.hanging.contains(&id) {
             return;
@@ -330,7 +346,7 @@ impl Cluster {
         };
         host.disk.write(&write);
         if let Some(snapshot) = &write.install {
-            // The state is the snapshot now; what was handed out before is in it.
+            // The snapshot replaces the state, and covers all entries that were handed out earlier.
             host.unapplied.clear();
             host.applied = snapshot.id.index;
         }
@@ -345,14 +361,14 @@ impl Cluster {
         }
     }
 
-    /// Tells a replica of everything that is durable.
+    /// Reports all durable writes to a replica.
     pub fn report(&mut self, id: ReplicaId) {
         if let Some(write) = self.host(id).unreported.take() {
             self.input(id, |replica, now| replica.on_durable(now, write));
         }
     }
 
-    /// Applies up to `count` of the entries handed out.
+    /// Applies up to `count` of the entries that the replica has handed out.
     pub fn apply(&mut self, id: ReplicaId, count: usize) {
         let host = &self.hosts[&id];
         let count = count.min(host.unapplied.len());
@@ -374,7 +390,7 @@ impl Cluster {
         self.input(id, |replica, _| replica.on_applied(last));
     }
 
-    /// Gives back the entries that were handed out and not applied.
+    /// Returns to the replica the entries that it handed out and that are not applied yet.
     pub fn defer_committed(&mut self, id: ReplicaId) {
         self.host(id).unapplied.clear();
         self.input(id, |replica, _| replica.defer_committed());
@@ -394,7 +410,7 @@ impl Cluster {
         self.input(id, |replica, _| replica.on_checkpointed(applied));
     }
 
-    /// Answers the oldest fetch of a replica with at most `count` entries.
+    /// Completes a replica's oldest log fetch with at most `count` entries.
     pub fn fetched(&mut self, id: ReplicaId, count: usize) {
         let Some(position) = self.fetches.iter().position(|(from, _)| *from == id) else {
             return;
@@ -416,9 +432,9 @@ impl Cluster {
     }
 }
 
-/// Snapshots on their way.
+/// Snapshot transfers.
 impl Cluster {
-    /// Reads, off the sender's disk, the oldest snapshot ordered for `to` that was not read yet.
+    /// Reads a snapshot from the sender's disk, for the oldest order to `to` that has none yet.
     pub fn read_snapshot(&mut self, from: ReplicaId, to: ReplicaId) {
         let snapshot = self.hosts[&from].disk.snapshot();
         let mut parcels = self.parcels.iter_mut();
@@ -433,7 +449,7 @@ impl Cluster {
         }
     }
 
-    /// Hands the oldest snapshot that was read for `to` over.
+    /// Delivers the oldest snapshot from `from` to `to` that has been read.
     pub fn arrive(&mut self, from: ReplicaId, to: ReplicaId) {
         let read =
             |parcel: &Parcel| (parcel.from, parcel.order.peer) == (from, to) && parcel.snapshot.is_some();
@@ -446,7 +462,7 @@ impl Cluster {
         if self.cut.contains(&(from, to)) {
             return self.tell_sender(from, to, order, SnapshotOutcome::Failed);
         }
-        // A duplicate has no order any more.
+        // The sender ignores the result of a duplicate, because its order is already complete.
         let start = self.hosts[&from].starts;
         let arriving = Arriving { from, start, order };
         self.tell(format_args!("{from}->{to} snapshot {snapshot}"));
@@ -479,7 +495,7 @@ impl Cluster {
         result
     }
 
-    /// Offers a snapshot of the sender's, in its term, before its bytes would travel.
+    /// Offers `to` a snapshot in the sender's term, as a host does before it transfers the data.
     pub fn offer(&mut self, from: ReplicaId, to: ReplicaId, snapshot: EntryId) {
         let term = self.hosts[&from].disk.hard_state.term;
         let result = self.input(to, |replica, now| replica.offer(now, from, term, snapshot));
@@ -489,7 +505,7 @@ impl Cluster {
         }
     }
 
-    /// Loses the oldest snapshot ordered for `to`; its sender is told.
+    /// Drops the oldest snapshot ordered for `to`, and reports the failure to its sender.
     pub fn lose_snapshot(&mut self, from: ReplicaId, to: ReplicaId) {
         let fits = |parcel: &Parcel| (parcel.from, parcel.order.peer) == (from, to);
         if let Some(position) = self.parcels.iter().position(fits) {
@@ -505,7 +521,7 @@ impl Cluster {
         });
     }
 
-    /// The snapshot that a replica was installing is there, or will never be.
+    /// Reports to the sender the outcome of the snapshot that replica `id` was installing.
     fn answer_parcel(&mut self, id: ReplicaId, outcome: SnapshotOutcome) {
         let Some(arriving) = self.host(id).arriving.take() else {
             return;
@@ -518,7 +534,7 @@ impl Cluster {
 
 /// Faults.
 impl Cluster {
-    /// Stops a replica; what was not synced is lost.
+    /// Crashes a replica, which loses all writes that were not synced.
     pub fn crash(&mut self, id: ReplicaId) {
         self.host(id).crash();
         self.held.remove(&id);
@@ -529,12 +545,12 @@ impl Cluster {
         self.answer_parcel(id, SnapshotOutcome::Failed);
     }
 
-    /// What a replica sent to `peer` was lost, and it hears of it.
+    /// Reports to replica `id` that messages to `peer` were lost.
     pub fn unreachable(&mut self, id: ReplicaId, peer: ReplicaId) {
         self.input(id, |replica, now| replica.unreachable(now, peer));
     }
 
-    /// Makes a replica let go of its log.
+    /// Allows a replica to truncate its log up to `index`.
     pub fn truncate(&mut self, id: ReplicaId, index: Index) {
         self.input(id, |replica, _| replica.truncate(index));
     }
@@ -549,7 +565,7 @@ impl Cluster {
         self.settle(id);
     }
 
-    /// Replaces a replica's disk and starts it from there.
+    /// Replaces a replica's disk, and restarts the replica from it.
     pub fn restore(&mut self, id: ReplicaId, disk: Disk) {
         self.has_forgotten = true;
         self.checker.on_restored(&disk);
@@ -562,8 +578,8 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// Starts a replica from an older state of its disk. Nothing that it promised since holds, and so the rules over all replicas
-    /// are not checked any more: what is left to see is that nobody stops.
+    /// Restarts a replica from an older state of its disk. This breaks Raft's assumptions, so the global
+    /// checks are disabled. The test can then only verify that no replica panics.
     pub fn forget(&mut self, id: ReplicaId, disk: Disk) {
         self.has_forgotten = true;
         self.checker = Checker::off();
@@ -572,7 +588,7 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// Loses the message at `position` of a link.
+    /// Drops the message at `position` of a link.
     pub fn lose(&mut self, link: Link, position: usize) {
         if let Some(envelope) = self.links.get_mut(&link).and_then(|queue| queue.remove(position)) {
             self.tell(format_args!("lost {envelope}"));
@@ -589,13 +605,13 @@ impl Cluster {
     }
 }
 
-/// Carrying out outputs.
+/// Performing outputs.
 impl Cluster {
     fn host(&mut self, id: ReplicaId) -> &mut Host {
         self.hosts.get_mut(&id).expect("the replica exists")
     }
 
-    /// Gives an input to a replica if it is up, then carries out what it says.
+    /// Passes an input to a replica if it is running, and then performs its outputs.
     fn input<T>(&mut self, id: ReplicaId, input: impl FnOnce(&mut Replica, Instant) -> T) -> Option<T> {
         let now = self.local_time(id);
         self.checker.on_time(self.now);
@@ -632,7 +648,8 @@ impl Cluster {
         assert_eq!(host.leader, leader, "{id} did not report who leads");
     }
 
-    /// `has_ready` forgets nothing. A copy is asked, so only scripts can afford it.
+    /// Asserts that `ready` is empty when `has_ready` is false. This clones the replica, which is slow, so it
+    /// only runs when a transcript is recorded.
     fn check_nothing_left(&self, id: ReplicaId) {
         if self.transcript.is_some() {
             let left = self.replica(id).map(|replica| replica.clone().ready());
@@ -671,7 +688,7 @@ impl Cluster {
             self.fetches.push((id, fetch));
         }
         for lapse in ready.lapses {
-            // A rejection that is late enough looks like one of what was confirmed since.
+            // A delayed rejection can look like the loss of entries that were acknowledged after it was sent.
             let may_be_late = matches!(lapse.sign, Sign::Rejects(_)) && lapse.member != id;
             assert!(
                 self.has_forgotten || may_be_late,
@@ -702,7 +719,7 @@ impl Cluster {
         }
     }
 
-    /// Applies everything handed out; the caller's loop sees to what follows.
+    /// Applies all entries that were handed out. The caller's loop performs any resulting outputs.
     fn apply_quietly(&mut self, id: ReplicaId) {
         let host = &self.hosts[&id];
         for entry in &host.unapplied {
@@ -748,7 +765,7 @@ impl Cluster {
     }
 }
 
-/// The part of a replica's state whose changes are told.
+/// The part of a replica's state whose changes are recorded in the transcript.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct State {
     term: u64,
@@ -767,7 +784,7 @@ impl State {
         }
     }
 
-    /// `r1@1 follower => candidate`, `r2@1 follower leader=r1`.
+    /// Formats a state change, such as `r1@1 follower => candidate` or `r2@1 follower leader=r1`.
     fn since(self, before: State, id: ReplicaId) -> String {
         let mut text = format!("{id}@{} ", self.term);
         if self.role != before.role {

@@ -1,4 +1,4 @@
-//! The verbs of the script language. The language is described in testscripts/README.md.
+//! The commands of the script language, which `testscripts/README.md` describes.
 
 use super::cluster::{Cluster, Link, Parcel};
 use super::host::Disk;
@@ -40,7 +40,7 @@ impl<'a> Line<'a> {
         number(self.word(position)?.trim_end_matches("ms")).map(Duration::from_millis)
     }
 
-    /// The replicas named from word `first` on; all of them when there is none.
+    /// Returns the replicas that are named from word `first` on, or all replicas if none is named.
     fn chosen(&self, cluster: &Cluster, first: usize) -> Result<BTreeSet<ReplicaId>, String> {
         let named = self.replicas(first)?;
         let everyone = cluster.hosts.keys().copied();
@@ -89,7 +89,7 @@ fn number(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("`{word}` is no number"))
 }
 
-/// Runs the commands of one block and returns what happened.
+/// Runs the commands of one block, and returns their transcript.
 pub(super) fn run_block(cluster: &mut Option<Cluster>, commands: &[String]) -> Result<Vec<String>, String> {
     let mut lines = Vec::new();
     for command in commands {
@@ -137,7 +137,7 @@ fn found(line: &Line<'_>) -> Result<Cluster, String> {
     Ok(cluster)
 }
 
-/// Elects `leader` and lets everything settle, without a word in the transcript.
+/// Elects `leader` and runs until the group is stable, without recording this in the transcript.
 fn settle_with_leader(cluster: &mut Cluster, leader: ReplicaId) {
     cluster.campaign(leader);
     let everyone: BTreeSet<ReplicaId> = cluster.hosts.keys().copied().collect();
@@ -147,7 +147,7 @@ fn settle_with_leader(cluster: &mut Cluster, leader: ReplicaId) {
     cluster.take_transcript();
 }
 
-/// `quietly` before a command leaves what happens out of the transcript.
+/// Runs a command, and discards its transcript if it is prefixed with `quietly`.
 fn run_told_or_not(cluster: &mut Cluster, mut line: Line<'_>) -> Result<(), String> {
     let quietly = line.words[0] == "quietly";
     if quietly {
@@ -254,8 +254,8 @@ fn run_on_links(cluster: &mut Cluster, line: &Line<'_>, verb: &str) -> Result<()
     Ok(())
 }
 
-/// `snapshot 1->3 [read|arrive|lose|again]`: of the oldest one ordered; without a word, it is read and arrives. `again`: it
-/// arrives, and another copy of it is still on its way.
+/// Runs `snapshot 1->3 [read|arrive|lose|again]` on the oldest snapshot ordered for that link. By default,
+/// the snapshot is read and delivered. With `again`, it is delivered and a duplicate stays in flight.
 fn snapshot(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     let (from, to) = line.word(1)?.split_once("->").ok_or("`snapshot` needs a link")?;
     let (from, to) = (ReplicaId(number(from)?), ReplicaId(number(to)?));
@@ -279,7 +279,7 @@ fn snapshot(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// `offer 1->3 4@1`: asks whether a snapshot up to there would be news.
+/// Runs `offer 1->3 4@1`, which asks whether the receiver needs a snapshot up to that entry.
 fn offer(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     let (from, to) = line.word(1)?.split_once("->").ok_or("`offer` needs a link")?;
     let (index, term) = line.word(2)?.split_once('@').ok_or("`offer` needs an entry")?;
@@ -300,7 +300,7 @@ fn sync(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// `lease`, `here`, `within 50ms`; confirmed without a word.
+/// Parses a read policy, which is `lease`, `here` or `within 50ms`. The default is a confirmed read.
 fn policy(line: &Line<'_>) -> Result<ReadPolicy, String> {
     match line.word(3) {
         Err(_) => Ok(ReadPolicy::Confirmed),
@@ -311,7 +311,8 @@ fn policy(line: &Line<'_>) -> Result<ReadPolicy, String> {
     }
 }
 
-/// `add=4,5@9 promote=4 demote=2 remove=3`: a new replica lives on the node of its number, or where it says.
+/// Parses membership changes such as `add=4,5@9 promote=4 demote=2 remove=3`. A new replica is placed on the
+/// node after `@`, or else on the node with its own number.
 fn changes(line: &Line<'_>) -> Result<Vec<MemberChange>, String> {
     let mut changes = Vec::new();
     for (verb, names) in &line.pairs {
@@ -342,7 +343,8 @@ fn membership(line: &Line<'_>) -> Result<Membership, String> {
     })
 }
 
-/// `restore 2 term=3 vote=1 log=1,1,2 truncated=4@1 commit=2 checkpointed=1`
+/// Runs a command such as `restore 2 term=3 vote=1 log=1,1,2 truncated=4@1 commit=2 checkpointed=1`, which
+/// restarts a replica from the described disk.
 fn restore(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     let id = line.replica(1)?;
     let host = cluster.hosts.get(&id).ok_or("no such replica")?;
@@ -405,7 +407,7 @@ fn show_links(cluster: &mut Cluster) {
     }
 }
 
-/// The links that the words `1->2 3->*` name; all of them when there is none.
+/// Returns the links that match patterns such as `1->2 3->*`, or all links if there is no pattern.
 fn links(cluster: &Cluster, line: &Line<'_>) -> Result<Vec<Link>, String> {
     let known: Vec<Link> = cluster.links.keys().copied().collect();
     let words: Vec<&&str> = line
@@ -427,8 +429,8 @@ fn links(cluster: &Cluster, line: &Line<'_>) -> Result<Vec<Link>, String> {
     Ok(chosen)
 }
 
-/// Does something with messages that are on their way now: all of the chosen links, or the first `count` of
-/// each, or only the one `at` a position (1: the oldest; `last`).
+/// Applies `what` to the messages in flight on the selected links. It acts on all of them, on the first
+/// `count` of each link, or on the one at position `at` (1 is the oldest, and `last` the newest).
 fn on_messages(
     cluster: &mut Cluster,
     line: &Line<'_>,
@@ -451,7 +453,7 @@ fn on_messages(
     Ok(())
 }
 
-/// `partition 1 2 | 3`: nothing passes between the sides, what was on its way is lost.
+/// Runs `partition 1 2 | 3`, which cuts all links between the sides and drops the messages in flight on them.
 fn partition(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     let sides: Vec<&[&str]> = line.words[1..].split(|word| *word == "|").collect();
     let mut side_of = std::collections::BTreeMap::new();
@@ -469,7 +471,7 @@ fn partition(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Lets time pass for everybody, and stabilizes `chosen` whenever something was due.
+/// Advances the time for all replicas, and stabilizes `chosen` after each deadline.
 fn run_for(cluster: &mut Cluster, duration: Duration, chosen: &BTreeSet<ReplicaId>) {
     let end = cluster.now + duration;
     stabilize(cluster, chosen);
@@ -480,7 +482,8 @@ fn run_for(cluster: &mut Cluster, duration: Duration, chosen: &BTreeSet<ReplicaI
     }
 }
 
-/// Syncs, delivers and fetches among `chosen` until nothing is left to do. Time stands still.
+/// Completes writes, fetches, messages and snapshots among `chosen` until none are left. The time does not
+/// advance.
 fn stabilize(cluster: &mut Cluster, chosen: &BTreeSet<ReplicaId>) {
     loop {
         let mut idle = true;

@@ -1,5 +1,7 @@
-//! One replica with a disk: what is written is lost in a crash unless it was synced, what is applied unless
-//! it was checkpointed. No fault of a disk is simulated here; that is the simulator's work.
+//! A test host for one replica, with a simulated disk.
+//!
+//! A crash loses the writes that were not synced, and the applied state that was not checkpointed. Disk
+//! faults are left to the cluster simulator.
 
 use crate::{
     Entry, EntryId, HardState, Index, Instant, LogWrite, Membership, Options, OrderId, Payload, Replica,
@@ -7,25 +9,25 @@ use crate::{
 };
 use std::collections::VecDeque;
 
-/// What survives a crash.
+/// The state of a replica that survives a crash.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
-    /// Term and vote.
+    /// The current term and vote.
     pub hard_state: HardState,
-    /// The log begins after this entry.
+    /// The last truncated entry, after which the log starts.
     pub truncated: EntryId,
     /// The membership as of `truncated`.
     pub membership: Membership,
-    /// The log.
+    /// The log entries after `truncated`.
     pub entries: Vec<Entry>,
-    /// The commit mark.
+    /// The stored commit index.
     pub commit: Index,
-    /// The state holds the log up to here.
+    /// The last index that the state machine's checkpoint covers.
     pub checkpointed: Index,
 }
 
 impl Disk {
-    /// What a replica is restored from.
+    /// Returns the state from which to restart a replica.
     pub fn restored(&self) -> Restored {
         Restored {
             hard_state: self.hard_state,
@@ -39,6 +41,11 @@ impl Disk {
     }
 
     /// Makes a write durable.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the write would leave a gap in the log, or installs a snapshot that is not newer than the
+    /// commit index.
     pub fn write(&mut self, write: &LogWrite) {
         self.hard_state = write.hard_state.unwrap_or(self.hard_state);
         if let Some(snapshot) = &write.install {
@@ -68,7 +75,7 @@ impl Disk {
         self.checkpointed = snapshot.id.index;
     }
 
-    /// What a peer would get.
+    /// Returns the snapshot that a peer would receive, which covers the log up to the checkpoint.
     pub fn snapshot(&self) -> Snapshot {
         let inside = self.entries.iter();
         let inside: Vec<&Entry> = inside
@@ -84,22 +91,26 @@ impl Disk {
         }
     }
 
-    /// The last entry.
+    /// Returns the ID of the last entry.
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.truncated, |entry| entry.id)
     }
 
-    /// The entry at `index`, unless it is truncated or not there.
+    /// Returns the entry at `index`, or `None` if it is truncated or does not exist yet.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         (index > self.truncated.index).then(|| self.entries.get(self.position(index)))?
     }
 
-    /// True when it holds `id`, in the log or before it.
+    /// Returns `true` if the log contains the entry `id`, or if its index is truncated.
     pub fn holds(&self, id: EntryId) -> bool {
         id.index <= self.truncated.index || self.entry(id.index).is_some_and(|entry| entry.id == id)
     }
 
-    /// Drops the log up to `index`.
+    /// Truncates the log up to `index`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the checkpoint does not cover `index`, or if `index` is before the current truncation point.
     pub fn truncate(&mut self, index: Index) {
         assert!(
             index <= self.checkpointed,
@@ -119,44 +130,45 @@ impl Disk {
     }
 }
 
-/// A replica, up or crashed, with its disk.
+/// A running or crashed replica, with its disk.
 #[derive(Debug)]
 pub struct Host {
-    /// Its id.
+    /// The replica's ID.
     pub id: ReplicaId,
-    /// None while crashed.
+    /// The replica, or `None` while it is crashed.
     pub replica: Option<Replica>,
-    /// What a crash leaves.
+    /// The state that survives a crash.
     pub disk: Disk,
     /// Writes not yet synced, oldest first.
     pub unsynced: VecDeque<LogWrite>,
-    /// The last write that is on the disk and of which the replica was not told.
+    /// The last durable write whose completion has not been reported to the replica.
     pub unreported: Option<WriteId>,
     /// Entries handed out and not yet applied, oldest first.
     pub unapplied: VecDeque<Entry>,
     /// The last applied index.
     pub applied: Index,
-    /// The leader as told by `Ready.leadership`.
+    /// The leader that `Ready.leadership` last reported.
     pub leader: Option<ReplicaId>,
-    /// How often it was started: part of its seed.
+    /// The number of times that the replica was started. It is part of the replica's seed.
     pub starts: u64,
-    /// The snapshot that it is installing.
+    /// The snapshot that the replica is installing.
     pub arriving: Option<Arriving>,
 }
 
-/// A snapshot that was taken: its sender hears of it once it is durable.
+/// A snapshot that a replica has accepted. The result is reported to the sender once the install is durable.
 #[derive(Clone, Copy, Debug)]
 pub struct Arriving {
-    /// The sender.
+    /// The sending replica.
     pub from: ReplicaId,
-    /// Which start of the sender ordered it.
+    /// The sender's start count when the snapshot was delivered. The result is not reported if the sender has
+    /// restarted since.
     pub start: u64,
-    /// Its order.
+    /// The ID of the sender's order.
     pub order: OrderId,
 }
 
 impl Host {
-    /// A host that is down.
+    /// Creates a host whose replica is not running yet.
     pub fn new(id: ReplicaId, disk: Disk) -> Host {
         Host {
             id,
@@ -172,7 +184,7 @@ impl Host {
         }
     }
 
-    /// Everything not durable is gone.
+    /// Crashes the replica, which discards everything that is not durable.
     pub fn crash(&mut self) {
         self.replica = None;
         self.unsynced.clear();
@@ -181,7 +193,11 @@ impl Host {
         self.leader = None;
     }
 
-    /// Starts from the disk.
+    /// Starts the replica from its disk.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `options` is invalid or the disk is inconsistent.
     pub fn restart(&mut self, options: Options, seed: u64, now: Instant) {
         self.starts += 1;
         let seed = seed.wrapping_mul(31).wrapping_add(self.starts);

@@ -1,6 +1,8 @@
-//! A cluster of replicas in one process, for tests: disks that sync when told, links that lose and reorder,
-//! and a script language over them (see testscripts/README.md). Global safety is checked after every event.
-//! Never compiled into a binary.
+//! An in-process cluster of replicas for tests.
+//!
+//! Its disks sync on command, and its links can lose and reorder messages. A script language drives it (see
+//! `testscripts/README.md`). The global safety properties are checked after every event. This module is not
+//! part of the product's binary.
 
 mod checker;
 mod cluster;

@@ -1,11 +1,19 @@
-//! Golden scripts: blocks of commands, each followed by `---` and what happened. A script passes when running
-//! its commands gives the same text again.
+//! The runner for golden scripts. A script consists of blocks of commands, each followed by `---` and the
+//! expected transcript. It passes if running the commands reproduces the same text.
 
 use super::commands::run_block;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Runs a script and returns it with the output of this run.
+/// Runs a script, and returns its text with the transcripts of this run.
+///
+/// # Errors
+///
+/// Fails if a command is invalid, or if there are commands after the last `---`.
+///
+/// # Panics
+///
+/// Panics if the run violates a safety property or names a replica that does not exist.
 pub fn run_script(script: &str) -> Result<String, String> {
     let mut output = String::new();
     let mut cluster = None;
@@ -27,7 +35,7 @@ pub fn run_script(script: &str) -> Result<String, String> {
             output.push_str(line);
             output.push('\n');
         });
-        // The old output ends at the first empty line.
+        // Skip the expected output, which extends to the first empty line.
         if lines.by_ref().any(str::is_empty) {
             output.push('\n');
         }
@@ -38,8 +46,13 @@ pub fn run_script(script: &str) -> Result<String, String> {
     Ok(output)
 }
 
-/// Runs every script below `directory`; returns how many. With UPDATE_GOLDENFILES=1 it rewrites those that
-/// differ, otherwise the first difference of each is reported and it panics.
+/// Runs every script under `directory`, and returns their number. With `UPDATE_GOLDENFILES=1`, it rewrites
+/// the scripts whose transcript differs.
+///
+/// # Panics
+///
+/// Panics if a file cannot be read or written, or if any script fails. The message shows the first difference
+/// in each script.
 pub fn verify_scripts(directory: &Path) -> usize {
     let update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
     let mut failures = Vec::new();

@@ -1,10 +1,12 @@
-//! Seeded chaos: a few replicas under loss, reordering, duplication, crashes and partial syncs, with the
-//! rules over all replicas checked after every event (`testing::Checker`) and I1..I8 inside each replica. At
-//! the end everything is healed and the group must work again.
+//! Seeded chaos tests, which expose a few replicas to lost, reordered and duplicated messages, crashes and
+//! partial syncs.
 //!
-//! Each seed draws how likely each fault is, some not at all: a run where everything happens equally often
-//! sees little of the rare paths. A failing seed prints the end of its transcript.
-//! `FLOTILLA_CHAOS_SEED=n` runs one seed, `FLOTILLA_CHAOS_SEEDS=n` that many.
+//! After every event, `testing::Checker` checks the global safety properties, and each replica checks its own
+//! invariants. Finally all faults are healed, and the group must work again.
+//!
+//! Each seed chooses the probability of each fault, and disables some entirely, because a run with uniform
+//! probabilities seldom reaches the rare paths. A failing seed prints the end of its transcript.
+//! `FLOTILLA_CHAOS_SEED=n` runs only seed `n`, and `FLOTILLA_CHAOS_SEEDS=n` runs `n` seeds.
 
 use crate::rng::Rng;
 use crate::testing::{Cluster, Link};
@@ -17,10 +19,10 @@ use std::time::Duration;
 const SEEDS: u64 = 2_000;
 const STEPS: usize = 2_500;
 const TRANSCRIPT_LINES: usize = 120;
-/// Replicas that ever exist are numbered up to here.
+/// The highest replica ID that a run can use.
 const IDS: u64 = 7;
 
-/// What can happen, each with the greatest weight that a seed may draw for it.
+/// The possible events, each with the highest weight that a seed may choose for it.
 const EVENTS: [(Event, u64); 29] = [
     (Event::Deliver, 400),
     (Event::DeliverLate, 60),
@@ -60,7 +62,7 @@ enum Event {
     Lose,
     Duplicate,
     Sync,
-    /// A sync whose report is held up until the next one's.
+    /// Syncs a write, but delays the report of its completion until the next report.
     Persist,
     Propose,
     Read,
@@ -74,32 +76,33 @@ enum Event {
     Checkpoint,
     Fetched,
     Partition,
-    /// A process stands still for a while: a leader that wakes up must not believe in its lease.
+    /// Pauses a process for a while. A leader that resumes must not trust its old lease.
     Pause,
-    /// Somebody tries to lead behind the back of a leader that may trust its lease.
+    /// Makes another replica campaign while the leader is cut off and may still trust its lease.
     Usurp,
     Change,
-    /// Several inputs share one `ready`.
+    /// Holds back or releases a replica's outputs, so that several inputs share one `ready`.
     Hold,
     ReadSnapshot,
     Arrive,
-    /// A copy of what arrives stays on its way.
+    /// Delivers a snapshot, and keeps a duplicate in flight.
     ArriveAgain,
     LoseSnapshot,
     Truncate,
     Unreachable,
-    /// A host loses the node of another, or finds it.
+    /// Reports to a replica that another replica's node became unreachable or reachable.
     Support,
 }
 
-/// One seed's run.
+/// The state of one seed's run.
 struct Chaos {
     rng: Rng,
     cluster: Cluster,
     weights: Vec<(Event, u64)>,
     reads: u64,
     commands: u64,
-    /// Draws which disks hang; None: none does. Apart from the rest, whose seeds stay what they were.
+    /// The generator that decides which disks hang, or `None` if none do. It is separate from `rng`, so that
+    /// it does not affect the other random choices of a seed.
     hangs: Option<Rng>,
 }
 
@@ -124,7 +127,7 @@ impl Chaos {
         let mut cluster = Cluster::new(membership, options, seed);
         cluster.apply_at_once = rng.next().is_multiple_of(2);
         for id in (1..=IDS).map(ReplicaId) {
-            // As far as a lease allows for.
+            // Let clocks drift by up to the 10% that leases allow.
             cluster.rates.insert(id, 90 + rng.next() % 21);
         }
         let weights = draw_weights(&mut rng);
@@ -138,7 +141,7 @@ impl Chaos {
         }
     }
 
-    /// Now and then a disk begins to hang, or all go on.
+    /// Occasionally makes one disk hang, or lets all hung disks resume.
     fn hang(&mut self) {
         let Some(rng) = &mut self.hangs else { return };
         match rng.next() % 300 {
@@ -154,7 +157,7 @@ impl Chaos {
         (self.rng.next() % bound as u64) as usize
     }
 
-    /// The replicas to which something can happen.
+    /// Returns the replicas that are neither crashed nor paused.
     fn running(&self) -> Vec<ReplicaId> {
         let mut up = self.cluster.up();
         up.retain(|id| !self.cluster.paused.contains(id));
@@ -276,7 +279,7 @@ impl Chaos {
         }
     }
 
-    /// Some replicas join, some leave, some become voters or learners, all at once.
+    /// Proposes a random membership change that may add, remove, promote and demote several replicas at once.
     fn change(&mut self, id: ReplicaId) {
         let Some(replica) = self.cluster.replica(id) else {
             return;
@@ -363,7 +366,8 @@ impl Chaos {
         }
         let side = self.rng.next();
         if side.is_multiple_of(2) {
-            // Any link, each direction for itself: bridges, deaf and mute replicas.
+            // Cut random links in each direction independently. This produces bridges, and replicas that can
+            // only send or only receive.
             let links = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
             let some: Vec<Link> = links.filter(|_| self.rng.next().is_multiple_of(3)).collect();
             self.cluster.cut.extend(some);
@@ -376,8 +380,8 @@ impl Chaos {
         }
     }
 
-    /// Cuts a leader off, perhaps with a transfer under way; some of the others restart and one campaigns. Then the leader is
-    /// asked for a lease read, which must not be old.
+    /// Isolates a leader, possibly during a transfer, restarts some of the other replicas, and makes one
+    /// campaign. Then requests a lease read from the old leader, which must not be stale.
     fn usurp(&mut self) {
         let Some(leader) = self.any_leader() else { return };
         let mut others = self.running();
@@ -412,7 +416,7 @@ impl Chaos {
         self.cluster.read(leader, ReadId(self.reads), ReadPolicy::Lease);
     }
 
-    /// Heals everything; then a command must become committed on all members within a few seconds of their
+    /// Heals all faults, and asserts that all members apply a new command within a few seconds of simulated
     /// time.
     fn recover(&mut self) {
         self.cluster.cut.clear();
@@ -425,7 +429,7 @@ impl Chaos {
                 self.cluster.restart(*id);
             }
         }
-        // Whatever happened to the others' nodes, each host has noticed by now.
+        // Simulate each host noticing that the other nodes may have restarted.
         for (id, peer) in ids.iter().flat_map(|id| ids.iter().map(move |peer| (*id, *peer))) {
             self.cluster.support(id, peer, false);
             self.cluster.support(id, peer, true);
@@ -442,7 +446,7 @@ impl Chaos {
                 }
                 if proposed.is_none() && members.iter().all(done) {
                     self.cluster.propose(leader, vec![Bytes::from_static(b"healed")]);
-                    // Refused while leadership is being handed over.
+                    // The proposal is rejected during a leadership transfer, so check that the log grew.
                     let now_last = self.cluster.replica(leader).expect("it leads").last().index;
                     proposed = Some(now_last).filter(|now_last| *now_last > last);
                 }
@@ -457,7 +461,7 @@ impl Chaos {
         replica.membership().replicas().collect()
     }
 
-    /// Delivers and syncs what is there now, twice.
+    /// Runs two rounds of completing all pending writes, fetches, snapshots and messages.
     fn settle(&mut self, ids: &[ReplicaId]) {
         for _ in 0..2 {
             for id in ids {
@@ -493,7 +497,7 @@ fn draw_weights(rng: &mut Rng) -> Vec<(Event, u64)> {
             1 => most / 4,
             _ => most,
         };
-        // Without these nothing happens at all.
+        // These events need a minimum weight, or the run would make no progress.
         let least = match event {
             Event::Deliver | Event::Sync | Event::Advance | Event::Propose => most / 2,
             Event::Restart | Event::Apply | Event::Fetched => 1,
@@ -516,8 +520,8 @@ fn draw_weights(rng: &mut Rng) -> Vec<(Event, u64)> {
     weights
 }
 
-/// Terms that last a few events: what is committed under one leader and replaced under the next shows only
-/// then.
+/// Makes elections frequent, so that terms last only a few events. Only such runs reveal entries that one
+/// leader commits and the next replaces.
 fn hurry_elections(weights: &mut [(Event, u64)]) {
     for (event, weight) in weights {
         if matches!(
@@ -529,7 +533,8 @@ fn hurry_elections(weights: &mut [(Event, u64)]) {
     }
 }
 
-/// A change takes a few undisturbed rounds: a group that is without a leader most of the time changes nothing.
+/// Makes faults rarer. A membership change needs a few undisturbed rounds, so it cannot complete in a group
+/// that usually has no leader.
 fn calm_down(weights: &mut [(Event, u64)]) {
     for (event, weight) in weights {
         match event {
@@ -540,7 +545,8 @@ fn calm_down(weights: &mut [(Event, u64)]) {
     }
 }
 
-/// Leaders that are replaced while they still trust their lease: many reads, restarts and cuts, little time between.
+/// Favours replacing leaders while they still trust their lease, with many reads, restarts and partitions in
+/// a short time.
 fn hurry_leases(weights: &mut [(Event, u64)]) {
     for (event, weight) in weights {
         match event {
@@ -553,7 +559,7 @@ fn hurry_leases(weights: &mut [(Event, u64)]) {
     }
 }
 
-/// Logs that hold a few entries: whoever misses one needs a snapshot.
+/// Makes truncation frequent, so that logs hold only a few entries and a lagging replica needs a snapshot.
 fn hurry_snapshots(weights: &mut [(Event, u64)]) {
     for (event, weight) in weights {
         match event {
@@ -564,7 +570,7 @@ fn hurry_snapshots(weights: &mut [(Event, u64)]) {
     }
 }
 
-/// Runs a seed and panics where a rule is broken.
+/// Runs one seed, and panics if a property is violated.
 pub(super) fn run_once(seed: u64) {
     run(&mut Chaos::new(seed));
 }
@@ -577,7 +583,8 @@ fn run(chaos: &mut Chaos) {
     chaos.recover();
 }
 
-/// As `run`, and disks go back to what they held some time ago. The group may be beyond help then; its replicas go on.
+/// Runs a seed in which disks are also rolled back to earlier states, and returns the reported evidence. The
+/// group may not recover from that, but no replica may panic.
 fn run_forgetfully(seed: u64) -> Vec<Sign> {
     let mut chaos = Chaos::new(seed);
     let mut rng = Rng::new(!seed);
@@ -597,7 +604,7 @@ fn run_forgetfully(seed: u64) -> Vec<Sign> {
     chaos.cluster.lapses.iter().map(|lapse| lapse.sign).collect()
 }
 
-/// What happened in a run.
+/// Counts of what happened in a run.
 #[derive(Debug, Default)]
 struct Tally {
     committed: u64,
@@ -625,7 +632,7 @@ impl Tally {
     }
 }
 
-/// Runs a seed; on failure once more with a transcript.
+/// Runs a seed. If it fails, runs it again to print a transcript.
 fn run_seed(seed: u64) -> Tally {
     let mut chaos = Chaos::new(seed);
     if std::panic::catch_unwind(AssertUnwindSafe(|| run(&mut chaos))).is_ok() {
@@ -683,7 +690,7 @@ fn chaos_keeps_the_group_safe_and_ends_in_service() {
     let mut total = Tally::default();
     (0..seeds).map(run_seed).for_each(|tally| total.add(&tally));
     println!("{seeds} seeds: {total:?}");
-    // A run in which little happened would prove little.
+    // Require enough activity, because a run in which little happens proves little.
     let is_enough = total.committed > seeds * 40
         && total.terms > seeds * 2
         && total.memberships > seeds

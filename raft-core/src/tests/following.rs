@@ -1,6 +1,8 @@
-//! Replicas against messages and completions that our own peers and hosts do not give today, but may: what a
-//! follower is told about commit is capped by what the same leader has matched, and what cannot be checked is
-//! refused.
+//! Tests replicas against messages and completions that are legal, but that Flotilla's own peers and hosts do
+//! not produce.
+//!
+//! For example, a follower must cap the commit index at the entries that the same leader has matched, and
+//! must reject what it cannot verify.
 
 use crate::{
     AppendOutcome, Entry, EntryId, Envelope, HardState, Ignored, Index, Instant, Membership, Message, NodeId,
@@ -18,7 +20,7 @@ fn entries(terms: &[u64]) -> Vec<Entry> {
     numbered.map(entry).collect()
 }
 
-/// Replica 2 of three, with a durable log of these terms.
+/// Returns replica 2 of three, with a durable log whose entries have these terms.
 pub(super) fn follower(terms: &[u64]) -> Replica {
     let restored = Restored {
         hard_state: HardState {
@@ -32,7 +34,7 @@ pub(super) fn follower(terms: &[u64]) -> Replica {
     Replica::new(ReplicaId(2), restored, Options::default(), 0, Instant(0))
 }
 
-/// The same, with leases; started at time 0.
+/// Returns a follower with this log that has leases enabled and was started at time 0.
 fn pledger(terms: &[u64]) -> Replica {
     let mut replica = follower(terms);
     Arc::make_mut(&mut replica.options).leases = true;
@@ -73,7 +75,7 @@ fn an_append_commits_at_most_what_it_matched() {
     let mut replica = follower(&[1, 1, 1, 1]);
     let known = entries(&[1, 1])[1..].to_vec();
     tell(&mut replica, 1, 2, append(EntryId::new(1, 1), known, 4)).unwrap();
-    // 3@1 and 4@1 may be anything in the leader's log.
+    // The leader's log may have other entries in place of 3@1 and 4@1.
     assert_eq!(replica.status().commit, Index(2));
 }
 
@@ -93,7 +95,8 @@ fn a_heartbeat_commits_at_most_what_its_leader_matched() {
     assert_eq!(replica.status().commit, Index(3));
 }
 
-/// A heartbeat from before the leader cut its log may put a follower to rest that needs a snapshot by now.
+/// A heartbeat that was sent before the leader truncated its log may quiesce a follower that has since come
+/// to need a snapshot.
 #[test]
 fn a_snapshot_ends_the_rest() {
     let mut replica = follower(&[1, 1]);
@@ -127,7 +130,8 @@ fn a_match_is_acknowledged_only_once_the_term_is_durable() {
     assert!(ready.messages.is_empty() && write.entries.is_empty());
     let matched = Message::AppendReply(AppendOutcome::Matched { index: Index(2) });
     assert_eq!(write.then_send[0].message, matched);
-    // The same question while that write is on its way: answered when it is done, without another write.
+    // A duplicate that arrives while the write is in flight is acknowledged when it completes, without
+    // another write.
     tell(&mut replica, 1, 2, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
     assert!(replica.ready().is_empty());
     replica.on_durable(Instant(2), write.id);
@@ -173,7 +177,8 @@ fn votes_that_overtake_the_completion_of_our_own_win_once_it_is_there() {
     replica.campaign(Instant(1));
     let write = replica.ready().write.unwrap();
     assert_eq!(write.then_send.len(), 2);
-    // A host lets the requests leave as soon as they may; what they bring back may be here before its report.
+    // A host sends the vote requests as soon as the write is durable, so the responses may arrive before it
+    // calls `on_durable`.
     for voter in [1, 3] {
         tell(&mut replica, voter, 2, Message::VoteReply { granted: true }).unwrap();
     }
@@ -183,7 +188,7 @@ fn votes_that_overtake_the_completion_of_our_own_win_once_it_is_there() {
     assert_eq!(replica.last(), EntryId::new(2, 3));
 }
 
-/// Takes an append of one term, writes what follows, applies what is committed.
+/// Delivers an append of large entries in term 1, completes the write, and applies the entries.
 fn take_large(replica: &mut Replica, indexes: RangeInclusive<u64>, replicated: u64) {
     let payload = Payload::Command(Stamp(0), vec![0; 1000].into());
     let entry = |index| Entry {
@@ -220,7 +225,8 @@ fn entries_that_every_member_has_leave_the_memory() {
     assert_eq!(replica.log.cold(), Index(101));
 }
 
-/// A leader whose log is all cold, asked by replica 1 for everything.
+/// Returns a leader whose old entries are evicted from memory, and that is fetching all of them for replica
+/// 1.
 fn leader_that_fetches() -> Replica {
     let restored = Restored {
         membership: Membership::of_voters((1..=2).map(|id| (ReplicaId(id), NodeId(id)))),
@@ -284,7 +290,8 @@ fn vote() -> Message {
     }
 }
 
-/// Whoever was told a later term by anybody at all has no leader and no vote given, but it keeps its word.
+/// Any message can move a replica to a later term, in which it has no leader and has not voted. It must still
+/// honour its lease promise.
 #[test]
 fn a_pledge_outlives_the_term_it_was_given_in() {
     let mut replica = pledger(&[1]);
@@ -305,7 +312,7 @@ fn a_pledge_outlives_the_term_it_was_given_in() {
     assert_eq!(tell_at(310, &mut replica, 3, 5, vote()), Ok(()));
 }
 
-/// The leader that asked for the campaign gave its lease up first.
+/// This is safe because the leader gives up its lease before it requests the campaign.
 #[test]
 fn a_campaign_that_a_leader_asked_for_is_not_held_up_by_a_pledge() {
     let mut replica = pledger(&[1]);
@@ -328,7 +335,7 @@ fn nothing_is_pledged_in_a_term_that_is_not_durable() {
 #[test]
 fn a_new_pledge_does_not_shorten_one_from_before_the_restart() {
     let mut replica = pledger(&[1]);
-    replica.pledged_until = Instant(3_000_000_000); // as after a restart that lowered the timeouts
+    replica.pledged_until = Instant(3_000_000_000); // simulates a restart with shorter timeouts
     tell_at(600, &mut replica, 1, 1, heartbeat()).unwrap();
     assert_eq!(replica.pledged_until, Instant(3_000_000_000));
 }

@@ -1,4 +1,5 @@
-//! Replicas that hear what cannot be unless somebody forgot: they report it, promise nothing on it, and go on.
+//! Tests replicas that receive messages that are only possible if a member has lost its state. They must
+//! report this, not rely on those messages, and keep running.
 
 use super::following::{append, follower, tell};
 use crate::{
@@ -7,7 +8,7 @@ use crate::{
 };
 use std::time::Duration;
 
-/// What a replica reports now, and from whom it heard it.
+/// Returns the state losses that a replica reports, each with the member whose message revealed it.
 fn signs(replica: &mut Replica) -> Vec<(u64, Sign)> {
     let lapses = replica.ready().lapses.into_iter();
     lapses.map(|lapse| (lapse.member.0, lapse.sign)).collect()
@@ -29,7 +30,7 @@ fn noop(term: u64, index: u64) -> Entry {
     }
 }
 
-/// Replica 2, leading term 2 with a log of three entries.
+/// Returns replica 2 as the leader of term 2, with a log of three entries.
 fn leader() -> Replica {
     let mut replica = follower(&[1, 1]);
     replica.campaign(Instant(1));
@@ -46,7 +47,7 @@ fn what_is_committed_stays_whatever_a_leader_sends() {
     let mut replica = follower(&[1, 1, 1]);
     tell(&mut replica, 1, 1, append(EntryId::new(1, 3), Vec::new(), 3)).unwrap();
     let _ = replica.ready();
-    // Replica 3 was elected with the vote of one that forgot entries 2 and 3.
+    // Replica 3 was elected with the vote of a replica that lost entries 2 and 3.
     tell(
         &mut replica,
         3,
@@ -56,7 +57,7 @@ fn what_is_committed_stays_whatever_a_leader_sends() {
     .unwrap();
     assert_eq!(replica.status().last, EntryId::new(1, 3));
     assert_eq!(signs(&mut replica), [(3, Sign::LacksCommitted)]);
-    // It gets no answer to anything: it must not count on this replica.
+    // The new leader gets no responses, because it must not count on this replica.
     tell(&mut replica, 3, 2, heartbeat(0)).unwrap();
     tell(
         &mut replica,
@@ -83,7 +84,7 @@ fn who_led_without_what_is_committed_is_not_helped_to_lead_so_again() {
     replica.tick(Instant(1_000_000_000));
     let asks = |replica: &mut Replica, last| tell(replica, 3, 9, Message::PreVote { last });
     assert_eq!(asks(&mut replica, EntryId::new(2, 2)), Err(Ignored::VoteRefused));
-    // Another leader gave it what it lacked.
+    // A last entry from a later term shows that another leader has repaired the candidate's log.
     assert_eq!(asks(&mut replica, EntryId::new(4, 4)), Ok(()));
 }
 
@@ -185,7 +186,7 @@ fn entries_that_no_log_could_hold_are_not_taken() {
     assert_eq!(taken, Err(Ignored::StaleTerm));
 }
 
-/// It was elected, its disk went back, and it campaigns in the same term once more.
+/// A replica was elected, its disk was rolled back, and it campaigns in the same term again.
 #[test]
 fn who_leads_a_term_gets_no_second_vote_for_it() {
     let mut replica = follower(&[1]);
@@ -195,7 +196,7 @@ fn who_leads_a_term_gets_no_second_vote_for_it() {
     };
     tell(&mut replica, 1, 2, vote.clone()).unwrap();
     tell(&mut replica, 1, 2, vote.clone()).unwrap();
-    tell(&mut replica, 1, 2, heartbeat(0)).unwrap(); // what it proposed is still on its way
+    tell(&mut replica, 1, 2, heartbeat(0)).unwrap(); // the leader's entries are still in flight
     assert_eq!(tell(&mut replica, 1, 2, vote), Err(Ignored::VoteRefused));
 }
 

@@ -1,8 +1,11 @@
-//! The ledger of known bugs: for each, who finds it. A bug counts as found by a script when its transcript becomes another,
-//! or the script panics; by chaos when a seed within the budget breaks the rule that is meant to notice.
+//! Checks that the tests detect each known bug in `bugs.rs`. The *ledger* lists which test detects which bug.
 //!
-//! Every run plays all the scripts of the ledger, and chaos for a sample that changes with `FLOTILLA_RUN_SEED`.
-//! `FLOTILLA_LEDGER=all` plays chaos for every bug, `FLOTILLA_LEDGER=measure` says which scripts and which seed find each.
+//! A script detects a bug if its transcript changes or it panics. The chaos test detects a bug if a seed
+//! within the budget violates the expected property.
+//!
+//! Every run executes all scripts of the ledger, and runs chaos for a sample of bugs that depends on
+//! `FLOTILLA_RUN_SEED`. `FLOTILLA_LEDGER=all` runs chaos for every bug. `FLOTILLA_LEDGER=measure` prints
+//! which scripts and which seed detect each bug.
 
 use super::chaos;
 use crate::bugs::{Bug, ExtraBug, with, with_extra};
@@ -10,18 +13,21 @@ use crate::testing::run_script;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Bugs for which an ordinary run plays chaos.
+/// The number of bugs for which a normal run executes the chaos test.
 const SAMPLE: usize = 3;
 
-/// One bug.
+/// A known bug, with the tests that must detect it.
 struct Row {
     bug: Bug,
-    /// Names it in failures: its numbers in the list that it was taken from (not in this repository), an issue of another project, or `own`.
+    /// The bug's origin, for failure messages. This is its numbers in an external list, an issue of another
+    /// project, or `own`.
     source: &'static str,
-    /// Below testscripts/, without its ending; empty: no script gets there.
+    /// The path of the script under `testscripts/`, without the extension. Empty if no script reaches the
+    /// bug.
     script: &'static str,
-    /// What chaos must panic with, and in how many seeds. None: a rule of liveness or of refusals, which chaos does not
-    /// judge, or a scene too rare for it.
+    /// The text that the chaos test's panic must contain, and the number of seeds to try. `None` if the bug
+    /// only affects liveness or rejections, which chaos does not check, or if it is too rare for chaos to
+    /// reach.
     chaos: Option<(&'static str, u64)>,
 }
 
@@ -334,7 +340,7 @@ fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
     text.unwrap_or_default()
 }
 
-/// How a script notices the bug; None: it does not.
+/// Runs a script with `bug` switched on. Returns how the script failed, or `None` if it passed.
 fn noticed_by(bug: Bug, path: &Path) -> Option<String> {
     let script = fs::read_to_string(path).expect("the ledger names a script that exists");
     match with(bug, || run_script(&script)) {
@@ -345,7 +351,8 @@ fn noticed_by(bug: Bug, path: &Path) -> Option<String> {
     }
 }
 
-/// The first seed that breaks a rule whose text begins so, or any rule.
+/// Returns the first seed, with its panic message, whose message contains `rule`. An empty `rule` matches any
+/// panic.
 fn chaos_finds(bug: Bug, rule: &str, seeds: u64) -> Option<(u64, String)> {
     (0..seeds).find_map(|seed| {
         let panic = with(bug, || chaos::run_once(seed)).err()?;
@@ -406,7 +413,7 @@ fn a_sample_of_the_known_bugs_is_found_by_chaos() {
     assert_eq!(missed.collect::<Vec<_>>(), Vec::<String>::new());
 }
 
-/// For whoever fills the table.
+/// Prints which scripts and which chaos seed detect each bug, to help with filling in the ledger.
 fn measure() {
     for Row { bug, script, .. } in &LEDGER {
         let mut scripts = Vec::new();

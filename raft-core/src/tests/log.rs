@@ -1,5 +1,5 @@
-//! The log against a plain list of entries: random appends, cuts, truncations and evictions, every question
-//! asked after each.
+//! Compares the log with a plain list of entries. It performs random appends, suffix removals, truncations
+//! and evictions, and checks every query after each.
 
 use crate::limits::MILESTONE_BYTES;
 use crate::log::Log;
@@ -7,13 +7,13 @@ use crate::rng::Rng;
 use crate::{Entry, EntryId, Index, Payload, Stamp, Term};
 use bytes::Bytes;
 
-/// The same log without any cleverness.
+/// A naive implementation of the log.
 struct Model {
     truncated: EntryId,
     cold: u64,
-    /// Every entry ever known after index 0 that is still part of the log, gone or not.
+    /// All entries from index 1 on, including truncated ones.
     entries: Vec<Entry>,
-    /// Payloads are shorter.
+    /// The exclusive upper bound for the size of payloads, in bytes.
     payload_max: u64,
 }
 
@@ -80,7 +80,7 @@ fn act(rng: &mut Rng, log: &mut Log, model: &mut Model) {
     }
 }
 
-/// One that may come next; the model has it already.
+/// Returns a random entry that can be appended next, after adding it to the model.
 fn next_entry(rng: &mut Rng, model: &mut Model) -> Entry {
     let last = model.last();
     let term = model.id(last).term.0.max(1) + u64::from(rng.next().is_multiple_of(4));
@@ -127,7 +127,7 @@ fn compare_batch(rng: &mut Rng, log: &mut Log, entries: &[Entry]) {
     assert!(batch.len() == entries.len() || cost(&entries[..=batch.len()]) > bytes_max);
 }
 
-/// The last entry at or before an index whose term is not above another: by looking at each.
+/// Compares `last_not_after` with a linear search of the model.
 fn compare_search(rng: &mut Rng, log: &mut Log, model: &Model) {
     let at = EntryId {
         term: Term(rng.next() % (log.last().term.0 + 2)),
@@ -191,7 +191,7 @@ fn what_entries_cost_is_known_nearly_where_they_are_not_in_memory() {
             let exact = model.cost(after + 1, through);
             let known = log.cost_between(Index(after), Index(through));
             let most = if after < model.cold || through < model.cold {
-                MILESTONE_BYTES + model.payload_max // and an entry
+                MILESTONE_BYTES + model.payload_max // the error may include one entry
             } else {
                 0
             };

@@ -1,5 +1,5 @@
-//! Majorities against their definition: exhaustively for five replicas in every simple and joint membership,
-//! by property for many voters.
+//! Compares the quorum calculations with their definition. The tests are exhaustive for all simple and joint
+//! memberships of five replicas, and property-based for more voters.
 
 use crate::membership::Members;
 use crate::quorum::{self, Outcome, is_sole_voter, majority, outcome};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 const REPLICAS: u64 = 5;
 
-/// The replicas whose bit is set, numbered from 1.
+/// Returns the replicas whose bit is set in `bits`, numbered from 1.
 fn set(bits: u64) -> BTreeSet<ReplicaId> {
     (0..64)
         .filter(|bit| bits >> bit & 1 == 1)
@@ -37,7 +37,7 @@ fn agreed(membership: &Membership, value: impl Fn(ReplicaId) -> u64) -> Option<u
     quorum::agreed(&Members::of(membership), value)
 }
 
-/// The digits of `number` in `base`, one per replica.
+/// Returns the digits of `number` in `base`, one per replica.
 fn digits(number: u64, base: u64) -> Vec<u64> {
     (0..REPLICAS as u32)
         .map(|place| number / base.pow(place) % base)
@@ -49,7 +49,7 @@ fn halves(membership: &Membership) -> Vec<&BTreeSet<ReplicaId>> {
     both.into_iter().filter(|half| !half.is_empty()).collect()
 }
 
-/// More than half of every half satisfies `holds`.
+/// Returns `true` if more than half of the voters of every configuration satisfy `holds`.
 fn has_majorities(membership: &Membership, holds: impl Fn(ReplicaId) -> bool) -> bool {
     let enough = |half: &&BTreeSet<ReplicaId>| half.iter().filter(|id| holds(**id)).count() * 2 > half.len();
     halves(membership).iter().all(enough)

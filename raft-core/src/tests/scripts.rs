@@ -1,4 +1,4 @@
-//! Every script under testscripts/ gives its transcript again.
+//! Checks that every script in `testscripts/` reproduces its transcript.
 
 use crate::testing::verify_scripts;
 use std::path::Path;

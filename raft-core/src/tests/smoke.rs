@@ -1,4 +1,5 @@
-//! The public calls alone, without the script runner: three replicas whose host answers at once.
+//! Smoke tests that use only the public API, without the script runner. The host completes every action at
+//! once.
 
 use crate::{
     Entry, Envelope, HardState, Index, Instant, Membership, NodeId, Options, ReadId, Replica, ReplicaId,
@@ -34,7 +35,7 @@ fn host(id: u64, count: u64, mut restored: Restored) -> Host {
     }
 }
 
-/// Carries out one `ready`; returns what left.
+/// Performs the actions of one `ready`, and returns the messages to send.
 fn turn(host: &mut Host) -> Vec<Envelope> {
     let ready = host.replica.ready();
     let mut sent = ready.messages;
@@ -101,7 +102,8 @@ fn three_replicas_elect_commit_read_and_restart() {
 fn a_sole_voter_needs_nobody() {
     let mut hosts = hosts(1);
     hosts[0].replica.tick(Instant(1_000_000_000));
-    // `turn` completes writes at time 0 in the other test only; a sole voter has no clock to disturb.
+    // Complete the writes by hand, because `turn` reports them at time 0 and hides the state before the vote
+    // is durable.
     let ready = hosts[0].replica.ready();
     let write = ready.write.unwrap();
     assert!(!hosts[0].replica.is_leader(), "its vote is not durable yet");
