@@ -1,5 +1,7 @@
-//! A lock, a rate limit, a shopping cart and a scan. Start `flotilla dev`, and in the same directory:
-//! `cargo run -p flotilla-client --example tour`. For another cluster, name a node and the folder of the certificates.
+//! A tour of the client, with a lock, a rate limit, a shopping cart and a scan.
+//!
+//! Start `flotilla dev`, and run `cargo run -p flotilla-client --example tour` in the same directory. To use
+//! another cluster, pass a node's address and the directory of the certificates.
 
 use flotilla_client::{Client, ClientOptions, Condition, Error, Swapped, Tls};
 use std::path::PathBuf;
@@ -13,7 +15,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let file = |name| folder.join(name);
     let tls = Tls::from_files(&file("ca.crt"), &file("client.crt"), &file("client.key"))?;
     let mut options = ClientOptions::new([endpoint], tls);
-    // Or a lost answer would leave open whether we hold the lock, and whether a request was counted.
+    // Without this, a lost response would leave it unknown whether the lock was acquired or a request was
+    // counted.
     options.exactly_once = true;
     let client = Client::connect(options).await?;
 
@@ -23,23 +26,23 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// The lock frees itself if its holder dies.
+/// Acquires and releases a lock that expires if its holder crashes.
 async fn lock(client: &Client) -> Result<(), Error> {
     let (key, lease) = (b"tour:lock", Duration::from_secs(10));
     let Swapped::Yes(version) = client
         .cas_with_ttl(key, Condition::Absent, b"mine", lease)
         .await?
     else {
-        println!("somebody else holds the lock");
+        println!("another client holds the lock");
         return Ok(());
     };
     println!("the lock is ours: {:?}", client.ttl(key).await?);
-    // By its version: it may have expired, and be somebody else's by now.
+    // Release the lock by version, because it may have expired and been acquired by another client.
     client.cas(key, Condition::Version(version), None).await?;
     Ok(())
 }
 
-/// Three requests a second.
+/// Limits requests to three per second.
 async fn rate_limit(client: &Client) -> Result<(), Error> {
     for request in 1..=4 {
         let count = client
@@ -53,7 +56,7 @@ async fn rate_limit(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Keys with one `{tag}` are written and removed all at once.
+/// Writes and deletes the keys of a cart atomically, which works because they share a `{tag}`.
 async fn cart(client: &Client) -> Result<(), Error> {
     client
         .put_many(&[("{tour:cart}apples", "3"), ("{tour:cart}pears", "5")])

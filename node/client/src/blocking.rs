@@ -1,4 +1,5 @@
-//! The client for programs without an async runtime. Its calls are those of [`crate::Client`], and wait for their answer.
+//! A client for programs without an async runtime. Its methods mirror those of [`crate::Client`], but block
+//! until the response arrives.
 //!
 //! ```no_run
 //! use flotilla_client::{ClientOptions, Tls, blocking};
@@ -19,16 +20,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A connection to a cluster, and a thread that serves it. Cheap to clone: clones share both, and many threads may call at once.
+/// A blocking connection to a cluster, with a background thread that serves it. Cloning is cheap, because
+/// clones share both. Many threads may make requests at once.
 ///
-/// Its calls panic in an async task, whose thread they would stop: use [`crate::Client`] there.
+/// # Panics
+///
+/// The methods that make requests panic if they are called from an async task, because they would block its
+/// thread. Use [`crate::Client`] there.
 #[derive(Clone)]
 pub struct Client {
     via: Via,
     thread: Arc<Thread>,
 }
 
-/// Runs between calls, too: a connection that is silent for a second is given up.
+/// The background runtime. It also runs between requests to send keep-alives, because a connection times out
+/// after one second of silence.
 struct Thread {
     handle: Handle,
     runtime: Option<Runtime>,
@@ -50,7 +56,8 @@ impl Thread {
 }
 
 impl Drop for Thread {
-    /// Does not wait: a name that is being looked up may take long, and an async task must not wait at all.
+    /// Shuts the runtime down without waiting, because a DNS lookup may take long, and the client may be
+    /// dropped in an async task, which must not block.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -59,52 +66,86 @@ impl Drop for Thread {
 }
 
 impl Client {
-    /// Connects to the first endpoint that answers.
+    /// Connects to the first endpoint that responds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the background thread cannot be started, or for the same reasons as
+    /// [`crate::Client::connect`].
     pub fn connect(options: ClientOptions) -> Result<Client, ConnectError> {
         let thread = Thread::start()?;
         let via = Via::from(&thread.handle.block_on(crate::Client::connect(options))?);
         Ok(Client { via, thread })
     }
 
-    /// Opens `count` connections as a [`Pool`] does: each key goes to the node that leads its range.
+    /// Opens a [`Pool`] of `count` connections, which sends each request to the node that leads the key's
+    /// range.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the background thread cannot be started, or for the same reasons as [`Pool::connect`].
     pub fn connect_pool(options: ClientOptions, count: usize) -> Result<Client, ConnectError> {
         let thread = Thread::start()?;
         let via = Via::from(&thread.handle.block_on(Pool::connect(options, count))?);
         Ok(Client { via, thread })
     }
 
-    /// The same connection; calls may take this long.
+    /// Returns a client that shares this connection but has a different request timeout.
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         let mut client = self.clone();
         client.via.timeout = timeout;
         client
     }
 
+    /// Returns the value and version of `key`, or `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::get`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Found>, Error> {
         self.wait(self.client(key).get(key))
     }
 
+    /// Sets `key` to `value`, and removes any time to live.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::put`].
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.wait(self.client(key).put(key, value))
     }
 
+    /// Deletes `key`. Returns `true` if it existed.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::delete`].
     pub fn delete(&self, key: &[u8]) -> Result<bool, Error> {
         self.wait(self.client(key).delete(key))
     }
 
+    /// Sets or deletes `key` if it meets `condition` (compare-and-swap).
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::cas`].
     pub fn cas(&self, key: &[u8], condition: Condition<'_>, value: Option<&[u8]>) -> Result<Swapped, Error> {
         self.wait(self.client(key).cas(key, condition, value))
     }
 
+    /// Sets `key` to a value that expires after `ttl`.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::put_with_ttl`].
     pub fn put_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<(), Error> {
         self.wait(self.client(key).put_with_ttl(key, value, ttl))
     }
 
+    /// Sets `key` to a value that expires after `ttl`, if the key meets `condition`.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::cas_with_ttl`].
     pub fn cas_with_ttl(
         &self,
@@ -116,31 +157,56 @@ impl Client {
         self.wait(self.client(key).cas_with_ttl(key, condition, value, ttl))
     }
 
+    /// Sets the time to live of `key`. Returns `true` if the key exists.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::expire`].
     pub fn expire(&self, key: &[u8], ttl: Duration) -> Result<bool, Error> {
         self.wait(self.client(key).expire(key, ttl))
     }
 
+    /// Removes the time to live of `key`. Returns `true` if it had one.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::persist`].
     pub fn persist(&self, key: &[u8]) -> Result<bool, Error> {
         self.wait(self.client(key).persist(key))
     }
 
+    /// Returns the remaining time to live of `key`.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::ttl`].
     pub fn ttl(&self, key: &[u8]) -> Result<Ttl, Error> {
         self.wait(self.client(key).ttl(key))
     }
 
+    /// Adds `by` to a counter, and returns the new value.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::increment`].
     pub fn increment(&self, key: &[u8], by: i64) -> Result<i64, Error> {
         self.wait(self.client(key).increment(key, by))
     }
 
+    /// Adds `by` to a counter, and returns the new value. If this creates the counter, it expires after
+    /// `ttl`.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::increment_with_ttl`].
     pub fn increment_with_ttl(&self, key: &[u8], by: i64, ttl: Duration) -> Result<i64, Error> {
         self.wait(self.client(key).increment_with_ttl(key, by, ttl))
     }
 
+    /// Applies several puts and deletes atomically. All keys must start with the same `{tag}`.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::batch`].
     pub fn batch(&self, writes: &[Write<'_>]) -> Result<(), Error> {
         let Some(Write::Put(key, _) | Write::Delete(key)) = writes.first() else {
@@ -149,22 +215,34 @@ impl Client {
         self.wait(self.client(key).batch(writes))
     }
 
+    /// Returns the values of `keys` in the same order, with `None` for each key that does not exist.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::get_many`].
     pub fn get_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         self.wait(self.via.get_many(keys))
     }
 
+    /// Writes several keys. Keys with the same `{tag}` are written atomically.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::put_many`].
     pub fn put_many(&self, pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<(), Incomplete> {
         self.wait(self.via.put_many(pairs))
     }
 
+    /// Deletes several keys, and returns how many existed.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::delete_many`].
     pub fn delete_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<u64, Incomplete> {
         self.wait(self.via.delete_many(keys))
     }
 
-    /// See [`crate::Client::scan_prefix`].
+    /// Returns an iterator over all keys that start with `prefix`, in order, with their values.
     pub fn scan_prefix(&self, prefix: &[u8]) -> Rows {
         let (rows, thread) = (
             crate::Rows::with_prefix(self.via.clone(), prefix),
@@ -173,7 +251,8 @@ impl Client {
         Rows { rows, thread }
     }
 
-    /// See [`crate::Client::scan_range`].
+    /// Returns an iterator over all keys from `start` (inclusive) to `end` (exclusive), in order, with their
+    /// values. An `end` of `None` means the end of the key space.
     pub fn scan_range(&self, start: &[u8], end: Option<&[u8]>) -> Rows {
         let (rows, thread) = (
             crate::Rows::between(self.via.clone(), start, end),
@@ -182,13 +261,17 @@ impl Client {
         Rows { rows, thread }
     }
 
+    /// Returns a summary of the cluster, as the connected node sees it.
+    ///
+    /// # Errors
+    ///
     /// See [`crate::Client::status`].
     pub fn status(&self) -> Result<Status, Error> {
         self.wait(self.client(b"").status())
     }
 
     fn client(&self, key: &[u8]) -> crate::Client {
-        // A pool may start a task that asks for routes.
+        // Enter the runtime, because a pool may spawn a task to refresh its routes.
         let _entered = self.thread.handle.enter();
         self.via.client(key)
     }
@@ -198,27 +281,27 @@ impl Client {
     }
 }
 
-/// [`crate::Rows`] as an iterator.
-#[must_use = "nothing is read until rows are asked for"]
+/// An iterator over the results of a scan. This is the blocking form of [`crate::Rows`].
+#[must_use = "a scan reads nothing until it is iterated"]
 pub struct Rows {
     rows: crate::Rows,
     thread: Arc<Thread>,
 }
 
 impl Rows {
-    /// See [`crate::Rows::keys_only`].
+    /// Makes the scan return empty values, so that they are not read.
     pub fn keys_only(self) -> Rows {
         let rows = self.rows.keys_only();
         Rows { rows, ..self }
     }
 
-    /// See [`crate::Rows::page_rows`].
+    /// Sets the number of rows to request per page. A node may return fewer.
     pub fn page_rows(self, rows: u32) -> Rows {
         let rows = self.rows.page_rows(rows);
         Rows { rows, ..self }
     }
 
-    /// See [`crate::Rows::after`].
+    /// Restricts the scan to the keys after `key`.
     pub fn after(self, key: &[u8]) -> Rows {
         let rows = self.rows.after(key);
         Rows { rows, ..self }

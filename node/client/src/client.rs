@@ -1,4 +1,9 @@
-//! What applications call. Every call has a deadline; what a lost answer means depends on the request.
+//! The asynchronous [`Client`]: its options, its basic requests, and its retry logic.
+//!
+//! Every request has a deadline. If the connection is lost, a read is retried once. A write fails with
+//! [`Error::Unknown`] instead, because it may have taken effect. With [`ClientOptions::exactly_once`], each
+//! write carries a unique ID (a *mark*) that the nodes deduplicate, so it is retried until its outcome is
+//! known.
 
 use crate::dial::Dialer;
 use crate::error::{ConnectError, Error};
@@ -20,24 +25,25 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How to reach a cluster.
+/// The options for connecting to a cluster.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// `host:port` of nodes; any of them serves every request.
+    /// The addresses of nodes, as `host:port`. Any node can serve any request.
     pub endpoints: Vec<String>,
-    /// Certificates.
+    /// The certificates for mutual TLS.
     pub tls: Tls,
-    /// How long a call may take; more than three hours count as three.
+    /// The timeout of each request. It is capped at three hours.
     pub timeout: Duration,
-    /// Which endpoint is tried first; spreads several clients over the nodes.
+    /// The index of the endpoint to try first. Use different values to spread clients over the nodes.
     pub first: usize,
-    /// A write whose answer is lost is sent again, and takes effect once: its outcome is `Unknown` only when the time runs out
-    /// before any node tells it. Costs a row that the nodes keep for a while.
+    /// Enables safe retries of writes. A write whose response is lost is sent again, and takes effect only
+    /// once. Its outcome is then `Unknown` only if the timeout expires before any node reports it. Each such
+    /// write costs an extra row, which the nodes keep for a while.
     pub exactly_once: bool,
 }
 
 impl ClientOptions {
-    /// Calls may take five seconds.
+    /// Creates options with a timeout of five seconds and `exactly_once` off.
     pub fn new<T: Into<String>>(endpoints: impl IntoIterator<Item = T>, tls: Tls) -> ClientOptions {
         let endpoints = endpoints.into_iter().map(Into::into).collect();
         ClientOptions {
@@ -50,17 +56,21 @@ impl ClientOptions {
     }
 }
 
-/// A connection to a cluster. Cheap to clone: clones share the connection, which ends with the last of them.
+/// A connection to a cluster. Cloning is cheap, because clones share the connection. It closes when the last
+/// clone is dropped.
+///
+/// All requests can fail with the errors that [`Error`] describes. A failed write had no effect, unless the
+/// error is [`Error::Unknown`].
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
     pub(crate) timeout: Duration,
-    /// None: writes are sent once. It begins with the first write.
+    /// The session for exactly-once writes, which the first write creates. `None` if writes are not retried.
     session: Option<Arc<OnceLock<Session>>>,
     _task: Arc<Task>,
 }
 
-/// Ends the connection's task with the last client.
+/// Aborts the connection's task when the last clone of the client is dropped.
 struct Task(AbortHandle);
 
 impl Drop for Task {
@@ -74,20 +84,20 @@ impl Drop for Task {
 pub struct Found {
     /// The value.
     pub value: Bytes,
-    /// Changes with every write to the key.
+    /// The key's version, which changes with every write to the key.
     pub version: u64,
 }
 
-/// Part of a scan.
+/// One page of the results of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Keys in order, each with its value if values were asked for.
+    /// The keys in order, each with its value if values were requested.
     pub rows: Vec<(Bytes, Option<Bytes>)>,
-    /// Where to go on; None: the end was reached.
+    /// The start key of the next page, or `None` if the scan is complete.
     pub next: Option<Bytes>,
 }
 
-/// What [`Client::cas`] demands.
+/// The condition that a key must meet for [`Client::cas`] to write it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition<'a> {
     /// The key does not exist.
@@ -100,31 +110,37 @@ pub enum Condition<'a> {
     Value(&'a [u8]),
 }
 
-/// How [`Client::cas`] ended.
+/// The result of [`Client::cas`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Swapped {
-    /// Written; the key has this version now.
+    /// The condition held and the write was applied. Holds the key's new version.
     Yes(u64),
-    /// The key is not as expected and was left alone; its version, None if it does not exist.
+    /// The condition did not hold, so the key is unchanged. Holds its current version, or `None` if it does
+    /// not exist.
     No(Option<u64>),
 }
 
-/// One part of [`Client::batch`].
+/// One operation of a [`Client::batch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Write<'a> {
-    /// Writes a value.
+    /// Sets a key (the first field) to a value (the second field).
     Put(&'a [u8], &'a [u8]),
-    /// Removes a key.
+    /// Deletes a key.
     Delete(&'a [u8]),
 }
 
 impl Client {
-    /// Connects to the first endpoint that answers. Must be called within a tokio runtime.
+    /// Connects to the first endpoint that responds. Must be called within a Tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no endpoints are given, a local socket cannot be opened, or no endpoint accepts the
+    /// connection.
     pub async fn connect(options: ClientOptions) -> Result<Client, ConnectError> {
         if options.endpoints.is_empty() {
             return Err(ConnectError(vec![(
                 "endpoints".to_string(),
-                "none are given".to_string(),
+                "the list is empty; give at least one host:port".to_string(),
             )]));
         }
         let local = |e: std::io::Error| ConnectError(vec![("local socket".to_string(), e.to_string())]);
@@ -144,7 +160,8 @@ impl Client {
         Ok(client)
     }
 
-    /// The same connection; calls may take this long.
+    /// Returns a client that shares this connection but has a different request timeout, capped at three
+    /// hours.
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client {
             timeout: timeout.min(TIMEOUT_MAX),
@@ -152,7 +169,11 @@ impl Client {
         }
     }
 
-    /// The value of a key, None if there is none. Linearizable.
+    /// Returns the value and version of `key`, or `None` if it does not exist. The read is linearizable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Found>, Error> {
         let request = Request::Get { key: Slice(key) };
         self.call(request, |payload, response| match response {
@@ -166,7 +187,12 @@ impl Client {
         .await
     }
 
-    /// Writes a key. It does not expire, also if it did before.
+    /// Sets `key` to `value`, and removes any time to live.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
+    /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.call(
             Request::Put {
@@ -178,7 +204,12 @@ impl Client {
         .await
     }
 
-    /// Removes a key; whether there was one.
+    /// Deletes `key`. Returns `true` if it existed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
+    /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn delete(&self, key: &[u8]) -> Result<bool, Error> {
         self.call(
             Request::Delete { key: Slice(key) },
@@ -190,8 +221,15 @@ impl Client {
         .await
     }
 
-    /// One page of keys from `start` up to `end` (None: the end of the key space), at most `limit` of them. The node
-    /// may end a page sooner: go on at `next`. Each page is linearizable by itself.
+    /// Returns one page of at most `limit` keys, from `start` (inclusive) to `end` (exclusive). An `end` of
+    /// `None` means the end of the key space. Values are included if `values` is `true`.
+    ///
+    /// The node may return fewer keys than `limit` even if more exist, so continue at [`Page::next`]. Each
+    /// page is linearizable on its own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn scan(
         &self,
         start: &[u8],
@@ -219,7 +257,14 @@ impl Client {
         .await
     }
 
-    /// Writes a key (None: deletes it) if it is as expected. What it writes does not expire.
+    /// Sets `key` to `value` if it meets `condition` (compare-and-swap). A `value` of `None` deletes the key.
+    /// A successful write removes any time to live.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
+    /// lost. Otherwise fails if the request was rejected or could not be sent. A condition that does not hold
+    /// is not an error.
     pub async fn cas(
         &self,
         key: &[u8],
@@ -234,21 +279,31 @@ impl Client {
         self.call(request, swapped).await
     }
 
-    /// Puts and deletes all at once. All keys must share one `{tag}` prefix.
+    /// Applies several puts and deletes atomically. All keys must start with the same `{tag}`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::CrossRange`] if the keys do not share a tag, and [`Error::BadRequest`] if there are
+    /// more than 4,096 writes. Returns [`Error::Unknown`] if the request may have taken effect, for example
+    /// because its response was lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn batch(&self, writes: &[Write<'_>]) -> Result<(), Error> {
         if writes.is_empty() {
             return Ok(());
         }
         if writes.len() > BATCH_OPERATIONS_MAX {
             return Err(Error::BadRequest(format!(
-                "more than {BATCH_OPERATIONS_MAX} writes in a batch"
+                "too many writes in one batch: the limit is {BATCH_OPERATIONS_MAX}"
             )));
         }
         let operations = writes.iter().map(|write| operation(*write)).collect();
         self.call(Request::Batch { operations }, done).await
     }
 
-    /// The cluster as the connected node sees it.
+    /// Returns a summary of the cluster, as the connected node sees it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn status(&self) -> Result<Status, Error> {
         self.call(Request::Status, |_, response| match response {
             Response::Status(status) => Ok(status),
@@ -257,7 +312,11 @@ impl Client {
         .await
     }
 
-    /// All ranges in key order, as the connected node sees them.
+    /// Returns all ranges in key order, as the connected node sees them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn ranges(&self) -> Result<Vec<RangeRow>, Error> {
         self.call(Request::RangeLs, |_, response| match response {
             Response::Ranges(ranges) => Ok(ranges),
@@ -266,7 +325,11 @@ impl Client {
         .await
     }
 
-    /// All nodes by id, as the connected node sees them.
+    /// Returns all nodes in ID order, as the connected node sees them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn nodes(&self) -> Result<Vec<NodeRow>, Error> {
         self.call(Request::NodeLs, |_, response| match response {
             Response::Nodes(nodes) => Ok(nodes),
@@ -275,7 +338,11 @@ impl Client {
         .await
     }
 
-    /// The connected node's replica of a range; None: it has none.
+    /// Returns the status of the connected node's replica of `range`, or `None` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn replica(&self, range: u64) -> Result<Option<ReplicaRow>, Error> {
         let request = Request::ReplicaShow { range };
         self.call(request, |_, response| match response {
@@ -285,7 +352,11 @@ impl Client {
         .await
     }
 
-    /// How much the ranges that the connected node leads are used.
+    /// Returns the size and load of each range that the connected node leads.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn loads(&self) -> Result<Vec<LoadRow>, Error> {
         self.call(Request::RangeLoads, |_, response| match response {
             Response::Loads(loads) => Ok(loads),
@@ -294,7 +365,11 @@ impl Client {
         .await
     }
 
-    /// How the last audits of ranges with a replica on the connected node ended, as that replica saw them.
+    /// Returns the result of the latest audit (consistency check) of each replica on the connected node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn audits(&self) -> Result<Vec<AuditRow>, Error> {
         self.call(Request::Audits, |_, response| match response {
             Response::Audits(audits) => Ok(audits),
@@ -303,7 +378,11 @@ impl Client {
         .await
     }
 
-    /// Whether the wall clocks of the nodes agree, as the connected node has compared them.
+    /// Returns the offsets between the nodes' wall clocks, as measured by the connected node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn clocks(&self) -> Result<Vec<ClockRow>, Error> {
         self.call(Request::Clocks, |_, response| match response {
             Response::Clocks(clocks) => Ok(clocks),
@@ -312,7 +391,12 @@ impl Client {
         .await
     }
 
-    /// Asks the meta group, in the words of the nodes: bytes that `flotilla` itself makes and understands.
+    /// Sends a query to the meta group, and returns its response. Both use an internal encoding of the
+    /// `flotilla` binary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn meta(&self, query: &[u8]) -> Result<Bytes, Error> {
         let request = Request::Meta { query: Slice(query) };
         self.call(request, |payload, response| match response {
@@ -322,7 +406,12 @@ impl Client {
         .await
     }
 
-    /// What the connected node knows where replicas and leaders are placed, in the words of the nodes.
+    /// Returns the cluster state that the connected node uses to place replicas and leaders, in an internal
+    /// encoding of the `flotilla` binary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn picture(&self) -> Result<Vec<u8>, Error> {
         self.call(Request::Picture, |_, response| match response {
             Response::Picture(picture) => Ok(picture),
@@ -331,7 +420,12 @@ impl Client {
         .await
     }
 
-    /// Has the connected node put a question to all nodes, in their words; their answers.
+    /// Asks the connected node to send `question` to all nodes, and returns their responses. Both use an
+    /// internal encoding of the `flotilla` binary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time.
     pub async fn inquire(&self, question: &[u8]) -> Result<Vec<u8>, Error> {
         let question = Slice(question);
         self.call(Request::Inquire { question }, |_, response| match response {
@@ -341,7 +435,13 @@ impl Client {
         .await
     }
 
-    /// Gives the meta group an operator's order, in the words of the nodes; its answer.
+    /// Sends an administrative command to the meta group, and returns its response. Both use an internal
+    /// encoding of the `flotilla` binary.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
+    /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn order(&self, command: &[u8]) -> Result<Bytes, Error> {
         let command = Slice(command);
         self.call(
@@ -354,7 +454,13 @@ impl Client {
         .await
     }
 
-    /// Begins a cluster on the connected node. False: it belonged to one already, and nothing was changed.
+    /// Creates a new cluster on the connected node. Returns `false`, and changes nothing, if the node already
+    /// belongs to a cluster.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
+    /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn init(&self) -> Result<bool, Error> {
         self.call(Request::Init, |_, response| match response {
             Response::Founded(is_new) => Ok(is_new),
@@ -363,7 +469,13 @@ impl Client {
         .await
     }
 
-    /// Says that a node wants to join, whose certificate this client shows: bytes that nodes make and understand.
+    /// Asks the cluster to admit the node whose certificate this client uses, and returns the response. Both
+    /// `newcomer` and the response use an internal encoding of the `flotilla` binary.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the request may have taken effect, for example because its response was
+    /// lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn join(&self, newcomer: &[u8]) -> Result<Bytes, Error> {
         let newcomer = Slice(newcomer);
         self.call(Request::Join { newcomer }, |_, response| match response {
@@ -373,7 +485,12 @@ impl Client {
         .await
     }
 
-    /// Splits ranges. What was split before an error stays so; to repeat the order does no harm.
+    /// Splits ranges as `order` specifies, and returns the ranges before and after.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request or does not respond in time. Splits that completed before the
+    /// error remain, and it is safe to repeat the request.
     pub async fn split(&self, order: &SplitOrder) -> Result<SplitReport, Error> {
         self.call(Request::RangeSplit(order.clone()), |_, response| match response {
             Response::Split(report) => Ok(report),
@@ -382,7 +499,7 @@ impl Client {
         .await
     }
 
-    /// Who serves what, as the connected node sees it.
+    /// Returns the connected node's ID and, if `with_ranges` is set, its view of each range's leader.
     pub(crate) async fn routes(&self, with_ranges: bool) -> Result<Routes, Error> {
         let request = Request::Routes { with_ranges };
         self.call(request, |_, response| match response {
@@ -392,12 +509,13 @@ impl Client {
         .await
     }
 
-    /// Whether there is a connection now, as far as is known.
+    /// Returns `true` if the client is currently connected, as far as it knows.
     pub fn is_up(&self) -> bool {
         self.shared.is_up()
     }
 
-    /// As `call`, for a request that the first nodes do not know: they take it for garbage, which tells nobody what to do.
+    /// Sends a request that nodes of 0.1.0 do not support. They reject it as malformed, so this replaces that
+    /// error with one that asks the user to upgrade the node.
     pub(crate) async fn call_newer<T>(
         &self,
         request: Request<'_>,
@@ -409,7 +527,8 @@ impl Client {
         }
     }
 
-    /// Sends the request and reads its answer.
+    /// Sends a request and decodes its response with `read`. With `exactly_once`, writes are retried until
+    /// their outcome is known.
     async fn call<T>(
         &self,
         request: Request<'_>,
@@ -421,7 +540,8 @@ impl Client {
                 let deadline = Instant::now() + self.timeout;
                 let session = match session.get() {
                     Some(session) => session,
-                    // Each of the first writes asks for itself: in a row, each would wait for the timeouts of those before it.
+                    // Concurrent first writes each read the clock themselves. If they took turns, each would
+                    // have to wait for the timeouts of those before it.
                     None => {
                         let clock = self.clock().await?;
                         session.get_or_init(|| Session::begin(clock))
@@ -433,7 +553,7 @@ impl Client {
         }
     }
 
-    /// What the connected node's clock says, in milliseconds since 1970.
+    /// Returns the connected node's wall clock, in milliseconds since the Unix epoch.
     async fn clock(&self) -> Result<u64, Error> {
         let clock = |_: &Bytes, response: Response<'_>| match response {
             Response::Clock(clock_ms) => Ok(clock_ms),
@@ -442,7 +562,8 @@ impl Client {
         self.exchange(Request::Clock, clock).await
     }
 
-    /// Another mark for a write that was refused and never took effect; None: it was not refused for its mark.
+    /// Returns a new mark, with a corrected expiry time, for a write that was rejected and never took effect.
+    /// Returns `None` if the old mark's expiry time cannot be the cause, or a new one would not help.
     async fn better_mark(
         &self,
         session: &Session,
@@ -456,12 +577,13 @@ impl Client {
         if new.mark.expires.abs_diff(old.mark.expires) >= CLOCK_STEP_MIN_MS {
             return Some(new);
         }
-        // The clocks are as they were believed to be, so that of the range is ahead of them.
+        // The estimate of the node's clock was right, so the range's clock must be ahead of it.
         let is_late = *why == Error::TimedOut && old.slack < RANGE_AHEAD_MAX;
         is_late.then(|| session.mark(self.timeout, (old.slack * 16).min(RANGE_AHEAD_MAX)))
     }
 
-    /// Sends a write until it is answered. It takes effect once, however often it arrives.
+    /// Retries a write until it gets a definite response or the deadline passes. The write takes effect once,
+    /// however often it arrives.
     async fn call_until_answered<T>(
         &self,
         session: &Session,
@@ -478,23 +600,24 @@ impl Client {
         loop {
             match self.attempt(&mut call, wanted.mark, deadline, &read).await {
                 Err(Error::Unknown) => is_open = true,
-                // An older node cannot tell what the one before it has done.
+                // An older node rejects the retry, but cannot know whether an earlier attempt took effect.
                 Err(error) if is_open && error.is_unsupported() => {}
                 Err(refused @ (Error::TimedOut | Error::BadRequest(_))) if !is_open => {
                     let better = self.better_mark(session, wanted, &refused, deadline).await;
                     wanted = better.ok_or(refused)?;
                     continue;
                 }
-                // Nor can one with lower limits.
+                // A node with lower size limits cannot know whether an earlier attempt took effect either.
                 Err(Error::KeyTooLarge(_) | Error::ValueTooLarge(_)) if is_open => {}
-                // This attempt had no effect; what an earlier one had, only an answer can tell.
+                // This attempt had no effect, but only a successful response can reveal the outcome of an
+                // earlier one.
                 Err(Error::Refused(_) | Error::TimedOut | Error::CannotConnect(_)) if is_open => {}
                 answered => return answered,
             }
             if Instant::now() + wait >= deadline {
                 return Err(Error::Unknown);
             }
-            sleep(wait).await; // pace: the range has no leader, or the node no connection
+            sleep(wait).await; // pace: back off while the range has no leader or the node is unreachable
             wait = (wait * 2).min(RESEND_WAIT_MAX);
         }
     }
@@ -513,7 +636,8 @@ impl Client {
         }
     }
 
-    /// A write is sent once; a read is sent again if its connection is lost.
+    /// Sends a request without deduplication. A write is sent only once, and a read is retried once if the
+    /// connection is lost.
     async fn exchange<T>(
         &self,
         request: Request<'_>,
@@ -537,7 +661,8 @@ impl Client {
         Err(Error::Disconnected)
     }
 
-    /// Queues the call, waiting for a connection if there is none. Every error means that it was not sent.
+    /// Queues a request, waiting for a connection if there is none. Any error means that the request was not
+    /// sent.
     async fn send(
         &self,
         call: &mut Call<'_>,
@@ -546,7 +671,7 @@ impl Client {
     ) -> Result<Outstanding, Error> {
         loop {
             call.timeout_ms = node_timeout(deadline);
-            // Created first, so that it also sees a notification that arrives right after `enqueue`.
+            // Subscribe before calling `enqueue`, so that a notification right after it is not missed.
             let settled = self.shared.settled.notified();
             match self.shared.enqueue(call, mark) {
                 Ok(outstanding) => return Ok(outstanding),
@@ -569,13 +694,16 @@ impl Client {
             Err(_elapsed) => {}
         }
         match &*state.borrow() {
-            State::Up => Err(Error::CannotConnect("connected too late".to_string())),
+            State::Up => Err(Error::CannotConnect(
+                "the connection was established only after the timeout".to_string(),
+            )),
             State::Down(why) => Err(Error::CannotConnect(why.clone())),
         }
     }
 }
 
-/// A little less than what is left, so that the node's own verdict arrives before we give up.
+/// Returns the timeout to send to the node, in milliseconds. It is slightly shorter than the time until
+/// `deadline`, so that the node's response arrives before the client gives up.
 fn node_timeout(deadline: Instant) -> u32 {
     let left = deadline.saturating_duration_since(Instant::now());
     let slack = (left / 10).min(Duration::from_millis(100));
@@ -584,7 +712,7 @@ fn node_timeout(deadline: Instant) -> u32 {
         .max(1)
 }
 
-/// Refuses what no node would take, before it fills the queue.
+/// Rejects a request that is too large for any node, before it fills the send queue.
 fn check_size(request: &Request<'_>) -> Result<(), Error> {
     let size = match request {
         Request::Put { key, value } | Request::PutWithTtl { key, value, .. } => key.0.len() + value.0.len(),
@@ -651,11 +779,11 @@ fn understand<T>(
     match Response::read(payload) {
         Ok(Response::Rejected(rejection)) => Err(rejected(rejection)),
         Ok(response) => read(payload, response),
-        // What was done about a write whose answer cannot be read, nobody knows.
+        // If the response to a write cannot be decoded, the write's outcome is unknown.
         Err(_) if is_write => Err(Error::Unknown),
         Err(_) if payload.is_empty() => Err(Error::Dropped),
         Err(newer @ Unreadable::Newer { .. }) => Err(Error::Protocol(format!(
-            "{newer}: the node is newer than this client, upgrade flotilla-client"
+            "{newer}: the node is newer than this client; upgrade flotilla-client"
         ))),
         Err(unreadable) => Err(Error::Protocol(unreadable.to_string())),
     }
@@ -700,7 +828,8 @@ pub(crate) fn unexpected<T>(response: &Response<'_>) -> Result<T, Error> {
     Err(Error::Protocol(shown))
 }
 
-/// A large value pins the frame it came in; a small one is copied, because frames share buffers.
+/// Returns an owned copy of `slice`, which points into `payload`. A large value shares the payload's buffer.
+/// A small one is copied, so that it does not keep a buffer alive that many frames share.
 pub(crate) fn keep_slice(payload: &Bytes, slice: Slice<'_>) -> Bytes {
     const COPIED_MAX: usize = 4096;
     if slice.0.len() <= COPIED_MAX {

@@ -1,4 +1,4 @@
-//! Counters: values that are a signed 64-bit number in decimal text, as Redis clients have them.
+//! Counters, which are signed 64-bit integers stored as decimal text, as in Redis.
 
 use crate::client::{Client, integer};
 use crate::error::Error;
@@ -7,15 +7,25 @@ use crate::protocol::{Request, Slice};
 use std::time::Duration;
 
 impl Client {
-    /// Adds to a counter, and returns the sum. A key that does not exist counts as 0; one that expires keeps its time.
+    /// Adds `by` to a counter, and returns the new value. A key that does not exist counts as 0. An existing
+    /// time to live is kept.
     ///
-    /// A value that is no number, or a sum beyond `i64`, is [`Error::BadRequest`] and changes nothing. To repeat the call after
-    /// [`Error::Unknown`] may count twice: [`exactly_once`](crate::ClientOptions::exactly_once) repeats it safely.
+    /// # Errors
+    ///
+    /// Returns [`Error::BadRequest`], and changes nothing, if the value is not an integer, the result
+    /// overflows `i64`, or the node runs 0.1.0. Retrying after [`Error::Unknown`] may count twice, so use
+    /// [`exactly_once`](crate::ClientOptions::exactly_once) for safe retries.
     pub async fn increment(&self, key: &[u8], by: i64) -> Result<i64, Error> {
         self.add(Slice(key), by, None).await
     }
 
-    /// The same, but a counter that this call makes expires after `ttl`: it counts what happens within that time.
+    /// Adds `by` to a counter, and returns the new value. If this call creates the counter, it expires after
+    /// `ttl`, so it counts the events within that window.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Client::increment`], and with [`Error::BadRequest`] if `ttl` is zero
+    /// or too long.
     pub async fn increment_with_ttl(&self, key: &[u8], by: i64, ttl: Duration) -> Result<i64, Error> {
         self.add(Slice(key), by, Some(milliseconds(ttl))).await
     }

@@ -1,4 +1,5 @@
-//! Finds an endpoint that answers: dials them one after another without waiting for each to give up.
+//! Connects to the first endpoint that responds. The attempts start one after another, without waiting for
+//! earlier ones to time out.
 
 use crate::error::ConnectError;
 use crate::frames::Frames;
@@ -16,17 +17,17 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// A connection that has answered, with its one stream.
+/// An established connection to a node, with its single stream.
 pub(crate) struct Link {
     pub(crate) connection: quinn::Connection,
     pub(crate) send: quinn::SendStream,
     pub(crate) receive: quinn::RecvStream,
     pub(crate) frames: Frames,
-    /// What the node speaks.
+    /// The protocol version to use with this node.
     pub(crate) version: Version,
 }
 
-/// Knows the endpoints and how to reach them.
+/// The endpoints, sockets and TLS configuration that are needed to connect.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     pub(crate) endpoints: Arc<[String]>,
@@ -43,7 +44,7 @@ struct Sockets {
 }
 
 impl Dialer {
-    /// Must be called within a tokio runtime.
+    /// Opens the local sockets. Must be called within a Tokio runtime.
     pub(crate) fn new(endpoints: Arc<[String]>, first: usize, tls: &Tls) -> std::io::Result<Dialer> {
         let mut config = quinn::ClientConfig::new(tls.config());
         config.transport_config(Arc::new(transport()));
@@ -59,14 +60,14 @@ impl Dialer {
         })
     }
 
-    /// The first endpoint that answers, or what each of them had to say.
+    /// Returns a connection to the first endpoint that responds, or the error of each endpoint.
     pub(crate) async fn dial(&self) -> Result<Link, ConnectError> {
         let mut attempts = JoinSet::new();
         let count = self.endpoints.len();
         for i in 0..count {
             let (dialer, endpoint) = (self.clone(), self.endpoints[(self.first + i) % count].clone());
             attempts.spawn(async move {
-                // pace: the next endpoint is tried only if the one before is slow.
+                // pace: stagger the attempts, so that earlier endpoints get a head start.
                 sleep(DIAL_STAGGER * i as u32).await;
                 let outcome = timeout(DIAL_TIMEOUT, dialer.reach(&endpoint)).await;
                 let outcome = outcome.unwrap_or_else(|_| Err(format!("no answer within {DIAL_TIMEOUT:?}")));
@@ -89,17 +90,18 @@ impl Dialer {
         let addresses = tokio::net::lookup_host(endpoint)
             .await
             .map_err(|e| e.to_string())?;
-        // A name may stand for several nodes, and one that is down must not use up the time of the others.
+        // A name may resolve to several nodes, and one that is down must not use up the timeout for the
+        // others.
         let mut attempts = JoinSet::new();
         for (i, address) in addresses.enumerate() {
             let dialer = self.clone();
             attempts.spawn(async move {
-                // pace: the next address is tried only if the one before is slow.
+                // pace: stagger the attempts, so that earlier addresses get a head start.
                 sleep(DIAL_STAGGER * i as u32).await;
                 dialer.shake_hands(address).await
             });
         }
-        let mut last = "the name has no address".to_string();
+        let mut last = "the host name resolves to no address".to_string();
         while let Some(attempt) = attempts.join_next().await {
             match attempt {
                 Ok(Ok(link)) => return Ok(link),
@@ -114,7 +116,7 @@ impl Dialer {
         let socket = match (&self.sockets.v6, address) {
             (_, SocketAddr::V4(_)) => &self.sockets.v4,
             (Some(v6), _) => v6,
-            (None, _) => return Err("this host has no IPv6".to_string()),
+            (None, _) => return Err("IPv6 is not available on this host".to_string()),
         };
         let connecting = socket.connect_with(self.config.clone(), address, SERVER_NAME);
         let connection = connecting
@@ -139,8 +141,11 @@ impl Dialer {
     }
 }
 
-/// A handshake is complete for us before the node has seen our certificate; only an answer proves it took it. The
-/// answer is in the version to go on with: a node that does not speak ours refuses the ping in its own.
+/// Checks that the node accepted the client's certificate, and negotiates the protocol version.
+///
+/// The client's side of the TLS handshake completes before the node has checked the certificate, so only a
+/// response proves that it was accepted. The response is in the version to use from then on, because a node
+/// that does not support the offered version rejects the ping in its own.
 async fn ping(link: &mut Link) -> Result<(), String> {
     let mut out = BytesMut::new();
     let timeout_ms = DIAL_TIMEOUT.as_millis() as u32;
@@ -163,7 +168,7 @@ async fn ping(link: &mut Link) -> Result<(), String> {
             return match Response::read(&payload) {
                 Ok(Response::Done) => Ok(()),
                 Ok(Response::Rejected(Rejection::BadRequest(_))) if link.version != offered => Ok(()),
-                Ok(other) => Err(format!("answered {other:?}")),
+                Ok(other) => Err(format!("unexpected response to a ping: {other:?}")),
                 Err(malformed) => Err(malformed.to_string()),
             };
         }
@@ -203,7 +208,7 @@ fn transport() -> quinn::TransportConfig {
 
 fn bind(address: SocketAddr) -> std::io::Result<quinn::Endpoint> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-    // Larger buffers only save packets; the kernel may grant less.
+    // Larger buffers only reduce packet loss, so ignore errors. The kernel may also grant less.
     let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BYTES);
     socket.bind(&address.into())?;

@@ -1,4 +1,4 @@
-//! What can go wrong, kept apart by what the caller may conclude from it.
+//! The client's errors, classified by what the caller can conclude about the request's effect.
 
 use crate::protocol::{Malformed, Reason, UNSUPPORTED};
 use thiserror::Error;
@@ -6,46 +6,47 @@ use thiserror::Error;
 /// The message with which a node of 0.1.0 rejects a request that it does not know.
 const UNSUPPORTED_BY_FIRST_RELEASE: &str = "not a message of protocol version 1";
 
-/// Why a call brought no answer.
+/// The reason why a request failed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Error {
-    /// It definitely had no effect: it may be sent again.
+    /// The request was rejected and had no effect. It is safe to retry.
     #[error("refused: {0}")]
     Refused(Reason),
-    /// A write that may or may not have taken effect, or may yet.
+    /// The write may or may not have taken effect, and may still do so later.
     #[error("outcome unknown: the write may or may not have taken effect")]
     Unknown,
-    /// It took too long and definitely had no effect (reads never have one).
+    /// The request timed out, and is known to have had no effect.
     #[error("timed out")]
     TimedOut,
-    /// No endpoint could be reached within the time; nothing was sent. The last error of each endpoint.
+    /// No endpoint could be reached before the timeout, so nothing was sent. Holds the last error of each
+    /// endpoint.
     #[error("cannot connect: {0}")]
     CannotConnect(String),
-    /// The connection was lost twice while a read was under way.
+    /// The connection was lost during a read, and again during its retry.
     #[error("the connection was lost")]
     Disconnected,
-    /// The node dropped a read: it is stopping, or could not put the answer together.
+    /// The node dropped a read, because it is shutting down or could not build the response.
     #[error("the node dropped the request")]
     Dropped,
-    /// The node does not understand the request, or cannot do it, and did nothing; the text says why.
+    /// The node does not understand the request or cannot execute it, and did nothing. Holds the reason.
     #[error("bad request: {0}")]
     BadRequest(String),
-    /// The key is longer than this many bytes.
+    /// The key exceeds the limit, which is given in bytes.
     #[error("the key is too long: at most {0} bytes")]
     KeyTooLarge(u64),
-    /// The value is larger than this many bytes.
+    /// The value exceeds the limit, which is given in bytes.
     #[error("the value is too large: at most {0} bytes")]
     ValueTooLarge(u64),
-    /// The keys of a batch do not share one `{{tag}}`.
+    /// The keys of a batch do not start with the same `{tag}`.
     #[error("the keys must share one {{tag}} prefix")]
     CrossRange,
-    /// The node answered something this client does not understand.
-    #[error("unexpected answer: {0}")]
+    /// The node sent a response that this client does not understand.
+    #[error("unexpected response: {0}")]
     Protocol(String),
 }
 
 impl Error {
-    /// Whether the node is too old for the call. It did nothing.
+    /// Returns `true` if the node is too old to support the request. The request had no effect.
     pub fn is_unsupported(&self) -> bool {
         let Error::BadRequest(why) = self else {
             return false;
@@ -60,25 +61,31 @@ impl From<Malformed> for Error {
     }
 }
 
-/// Which keys of a write of several failed. All others were done.
+/// The error of a multi-key write, which lists the keys that failed. The write succeeded for all other keys.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("{} of {keys} keys failed{}", failed.len(), first_of(failed))]
+#[error("{} of {keys} {} failed{}", failed.len(), key_or_keys(*keys), first_of(failed))]
 #[non_exhaustive]
 pub struct Incomplete {
-    /// Their places among the keys of the call, in order, each with its error. That says whether the key may have been written.
+    /// The index of each failed key in the call's arguments, in ascending order, with its error. The error
+    /// shows whether the key may have been written.
     pub failed: Vec<(usize, Error)>,
-    /// How many keys the call had.
+    /// The total number of keys in the call.
     pub keys: usize,
+}
+
+fn key_or_keys(count: usize) -> &'static str {
+    if count == 1 { "key" } else { "keys" }
 }
 
 fn first_of(failed: &[(usize, Error)]) -> String {
     let first = failed
         .first()
-        .map(|(place, error)| format!(", first the one at {place}: {error}"));
+        .map(|(place, error)| format!("; the first failure is at index {place}: {error}"));
     first.unwrap_or_default()
 }
 
-/// The first error if nothing was done; otherwise [`Error::Unknown`], for every other error promises that.
+/// Converts to the first error if no key can have been written. Otherwise converts to [`Error::Unknown`],
+/// because every other error promises that the request had no effect.
 impl From<Incomplete> for Error {
     fn from(Incomplete { failed, keys }: Incomplete) -> Error {
         let is_untouched = failed.len() == keys && failed.iter().all(|(_, error)| *error != Error::Unknown);
@@ -89,7 +96,7 @@ impl From<Incomplete> for Error {
     }
 }
 
-/// Why no endpoint could be used.
+/// The failure to connect to any endpoint. Holds each endpoint, or local resource, with its error message.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{}", .0.iter().map(|(at, why)| format!("{at}: {why}")).collect::<Vec<_>>().join("; "))]
 pub struct ConnectError(pub Vec<(String, String)>);
@@ -98,9 +105,9 @@ pub struct ConnectError(pub Vec<(String, String)>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectCause {
-    /// A node answered, but it rejected the client's certificate, or the client rejected the node's.
+    /// A node responded, but it rejected the client's certificate, or the client rejected the node's.
     Certificate,
-    /// No node answered, or the connection failed for another reason.
+    /// No node responded, or the connection failed for another reason.
     Other,
 }
 

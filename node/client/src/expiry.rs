@@ -1,37 +1,53 @@
-//! Keys that expire. Time is that of the key's range, in milliseconds, and begins when the write takes effect.
+//! Requests for keys with a time to live (TTL).
+//!
+//! A TTL is measured in milliseconds on the clock of the key's range, and starts when the write takes effect.
 
 use crate::client::{Client, Condition, Swapped, done, expect, swapped, unexpected};
 use crate::error::Error;
 use crate::protocol::{Request, Response, Slice};
 use std::time::Duration;
 
-/// How long a key still lives.
+/// The remaining time to live of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ttl {
-    /// There is no such key.
+    /// The key does not exist.
     Absent,
-    /// It does not expire.
+    /// The key does not expire.
     Forever,
-    /// It expires after this time.
+    /// The key expires after this duration.
     Left(Duration),
 }
 
-/// Rounded up: a key lives no shorter than was asked for. The node refuses what is too long.
+/// Converts a TTL to milliseconds, rounding up so that a key never expires early. The node rejects a TTL that
+/// is too long.
 pub(crate) fn milliseconds(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 impl Client {
-    /// Writes a key that expires after `ttl`, which is not zero.
+    /// Sets `key` to a value that expires after `ttl`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::BadRequest`] if `ttl` is zero or too long, or if the node runs 0.1.0. Returns
+    /// [`Error::Unknown`] if the request may have taken effect, for example because its response was lost.
+    /// Otherwise fails if the request was rejected or could not be sent.
     pub async fn put_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<(), Error> {
         let (key, value, ttl_ms) = (Slice(key), Slice(value), milliseconds(ttl));
         self.call_newer(Request::PutWithTtl { key, value, ttl_ms }, done)
             .await
     }
 
-    /// Writes a key that expires after `ttl`, if it is as expected. With [`Condition::Absent`] this takes a lock, with the
-    /// [`Condition::Version`] that came back it keeps the lock for longer.
+    /// Sets `key` to a value that expires after `ttl`, if the key meets `condition`.
+    ///
+    /// Use [`Condition::Absent`] to acquire a lock, and [`Condition::Version`] with the returned version to
+    /// renew it.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Client::put_with_ttl`]. A condition that does not hold is not an
+    /// error.
     pub async fn cas_with_ttl(
         &self,
         key: &[u8],
@@ -48,17 +64,35 @@ impl Client {
         self.call_newer(request, swapped).await
     }
 
-    /// Lets a key expire after `ttl`; zero removes it now. Whether there was such a key. It gets a new version.
+    /// Sets the time to live of `key`, which gives it a new version. A `ttl` of zero deletes the key at once.
+    /// Returns `true` if the key existed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::BadRequest`] if `ttl` is too long, or if the node runs 0.1.0. Returns
+    /// [`Error::Unknown`] if the request may have taken effect, for example because its response was lost.
+    /// Otherwise fails if the request was rejected or could not be sent.
     pub async fn expire(&self, key: &[u8], ttl: Duration) -> Result<bool, Error> {
         self.set_ttl(Slice(key), Some(milliseconds(ttl))).await
     }
 
-    /// Keeps a key from expiring. Whether there was one that would have; that one gets a new version.
+    /// Removes the time to live of `key`. Returns `true` if it had one, in which case it gets a new version.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::BadRequest`] if the node runs 0.1.0. Returns [`Error::Unknown`] if the request may
+    /// have taken effect, for example because its response was lost. Otherwise fails if the request was
+    /// rejected or could not be sent.
     pub async fn persist(&self, key: &[u8]) -> Result<bool, Error> {
         self.set_ttl(Slice(key), None).await
     }
 
-    /// How long a key still lives. Linearizable.
+    /// Returns the remaining time to live of `key`. The read is linearizable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node rejects the request, cannot be reached, or does not respond in time. Returns
+    /// [`Error::BadRequest`] if the node runs 0.1.0.
     pub async fn ttl(&self, key: &[u8]) -> Result<Ttl, Error> {
         self.call_newer(Request::Ttl { key: Slice(key) }, |_, response| match response {
             Response::Ttl { exists: false, .. } => Ok(Ttl::Absent),

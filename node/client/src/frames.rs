@@ -1,22 +1,22 @@
-//! Cuts the bytes of a stream into frames. No I/O.
+//! Splits the bytes of a stream into frames. This module performs no I/O.
 
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::protocol::{HEAD_BYTES, Malformed, NUMBER_BYTES};
 use bytes::{Buf, Bytes, BytesMut};
 
-/// What has arrived and is not yet a whole frame.
+/// A buffer of received bytes that have not been returned as frames yet.
 #[derive(Default)]
 pub(crate) struct Frames {
     bytes: BytesMut,
 }
 
 impl Frames {
-    /// More bytes have arrived.
+    /// Appends received bytes to the buffer.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next whole frame: number and payload.
+    /// Returns the request number and payload of the next frame, or `None` if it is not complete yet.
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Bytes)>, Malformed> {
         let Some(head) = self.bytes.first_chunk::<HEAD_BYTES>() else {
             return Ok(None);

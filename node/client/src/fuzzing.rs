@@ -1,5 +1,7 @@
-//! The decoders of this crate as functions of bytes. Each says whether it took the bytes for what they should be,
-//! and panics when a promise is broken. For fuzzers, and for the tests that replay what they found.
+//! Entry points for fuzzing this crate's decoders, and for the tests that replay what the fuzzers found.
+//!
+//! Each function returns whether the bytes were valid input, and panics if a decoder violates one of its
+//! properties.
 
 use crate::frames::Frames;
 use crate::protocol::{
@@ -9,7 +11,11 @@ use crate::protocol::{
 };
 use bytes::{Bytes, BytesMut};
 
-/// A request's payload.
+/// Decodes a request payload, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if the request changes when it is encoded and decoded again.
 pub fn call(data: &[u8]) -> bool {
     let Ok(call) = Call::decode(data) else {
         return false;
@@ -17,11 +23,15 @@ pub fn call(data: &[u8]) -> bool {
     let mut frame = BytesMut::new();
     call.encode_frame_in(Version::of(data), 1, &mut frame);
     let again = Call::decode(&frame[HEAD_BYTES..]);
-    assert_eq!(again, Ok(call), "what is read can be written and read again");
+    assert_eq!(again, Ok(call), "a decoded request must survive a round trip");
     true
 }
 
-/// A response's payload.
+/// Decodes a response payload, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if the response changes when it is encoded and decoded again.
 pub fn response(data: &[u8]) -> bool {
     let Ok(response) = Response::decode(data) else {
         return false;
@@ -30,12 +40,17 @@ pub fn response(data: &[u8]) -> bool {
     assert_eq!(
         Response::decode(&again),
         Ok(response),
-        "what is read can be written and read again"
+        "a decoded response must survive a round trip"
     );
     true
 }
 
-/// A stream of responses: however it is cut into pieces, the same frames come out. The first byte says how.
+/// Splits a stream into frames, and returns `true` if it is well formed. The first byte of `data` selects a
+/// chunk size, and the remainder is the stream.
+///
+/// # Panics
+///
+/// Panics if feeding the stream in chunks gives different frames than feeding it at once.
 pub fn frames(data: &[u8]) -> bool {
     let Some((step, stream)) = data.split_first() else {
         return false;
@@ -108,7 +123,7 @@ fn requests() -> Vec<Request<'static>> {
     ]
 }
 
-/// Those that came with version 2.
+/// Returns the requests that were introduced with protocol version 2.
 fn newer_requests() -> Vec<Request<'static>> {
     let (key, value, ttl_ms) = (Slice(b"key"), Slice(b"\x00value\xff"), 30_000);
     let (expect, keys) = (Expect::Version(300), vec![key, value]);
@@ -132,13 +147,13 @@ fn newer_requests() -> Vec<Request<'static>> {
     ]
 }
 
-/// Each in the version that it came with, and the older ones in version 2 as well.
+/// Pairs each `older` message with both protocol versions, and each `newer` message with version 2.
 fn in_versions<T: Clone>(older: Vec<T>, newer: Vec<T>) -> impl Iterator<Item = (Version, T)> {
     let first = older.clone().into_iter().map(|one| (Version::One, one));
     first.chain(older.into_iter().chain(newer).map(|one| (Version::Two, one)))
 }
 
-/// Requests: one of each kind.
+/// Returns a seed corpus of request payloads of many kinds.
 pub fn call_seeds() -> Vec<Vec<u8>> {
     let seed = |(version, request)| {
         let mut frame = BytesMut::new();
@@ -227,7 +242,7 @@ fn responses() -> Vec<Response<'static>> {
     ]
 }
 
-/// Responses: one of each kind.
+/// Returns a seed corpus of response payloads of many kinds.
 pub fn response_seeds() -> Vec<Vec<u8>> {
     let newer = vec![
         Response::Changed(true),
@@ -242,7 +257,7 @@ pub fn response_seeds() -> Vec<Vec<u8>> {
     in_versions(responses(), newer).map(seed).collect()
 }
 
-/// Streams of responses.
+/// Returns a seed corpus of response streams, as input for [`frames`].
 pub fn frames_seeds() -> Vec<Vec<u8>> {
     let mut stream = BytesMut::new();
     for (number, response) in (1..).zip(responses()) {

@@ -1,6 +1,9 @@
-//! The native Flotilla client: one QUIC connection with mutual TLS carries many outstanding requests. It reconnects
-//! by itself, to another endpoint if need be, and never guesses: a write whose answer was lost is [`Error::Unknown`].
-//! With [`ClientOptions::exactly_once`] it finds out instead: it sends the write again, which takes effect once.
+//! The native Rust client for Flotilla.
+//!
+//! One QUIC connection with mutual TLS carries many concurrent requests. The client reconnects automatically,
+//! to another endpoint if necessary. If the response to a write is lost, the write fails with
+//! [`Error::Unknown`], because it may have taken effect. With [`ClientOptions::exactly_once`], the client
+//! instead retries the write, and the nodes ensure that it takes effect only once.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,7 +16,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`Client`] has all calls, [`Pool`] sends each key to the node that leads its range, and [`blocking::Client`] needs no runtime.
+//! [`Client`] provides all requests. [`Pool`] sends each request to the node that leads the key's range.
+//! [`blocking::Client`] works without an async runtime.
 
 pub mod blocking;
 mod client;
@@ -46,7 +50,7 @@ pub use protocol::{
 pub use rows::Rows;
 pub use tls::{Tls, TlsError};
 
-/// Has the examples of the README compiled.
+/// Compiles the README's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,70 +1,80 @@
-//! Every limit of the client and the protocol, and the relations between them.
+//! The limits and timeouts of the client and the protocol. The constraints between them are asserted at
+//! compile time.
 
 use std::time::Duration;
 
-/// Largest payload of a request. What nodes accept as a value is less.
+/// The maximum payload size of a request, in bytes. The nodes' limit for a value is lower.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// Largest payload of a response: a page of a scan may end with one large value.
+/// The maximum payload size of a response, in bytes. It must allow for a scan page that ends with one large
+/// value.
 pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// Operations in one batch, and keys with one `{tag}` in a call for several keys.
+/// The maximum number of operations in a batch, and of keys with the same `{tag}` in a multi-key call.
 pub const BATCH_OPERATIONS_MAX: usize = 4096;
-/// Requests of one call for several keys that are under way at a time.
+/// The maximum number of requests that one multi-key call has in flight.
 pub const PARTS_MAX: usize = 256;
-/// No more of them are sent while so many bytes of keys and values are.
+/// A multi-key call sends no further requests while it has this many bytes of keys and values in flight.
 pub const PARTS_BYTES_MAX: usize = 4 << 20;
-/// Rows that a scan asks for at a time, unless it is told otherwise.
+/// The default number of rows that a scan requests per page.
 pub const PAGE_ROWS: u32 = 1000;
-/// Longest time to live, in milliseconds: a thousand years.
+/// The longest time to live, in milliseconds. This is a thousand years.
 pub const TTL_MS_MAX: u64 = 1000 * 365 * 24 * 60 * 60 * 1000;
-/// Bytes that wait in the client for the connection; beyond them a call is refused at once.
+/// The maximum number of bytes in a connection's send queue. Beyond it, requests are rejected at once.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Calls outstanding on one connection.
+/// The maximum number of requests in flight on one connection.
 pub const OUTSTANDING_MAX: usize = 1 << 20;
-/// Most bytes handed to the connection in one write.
+/// The maximum number of bytes passed to the QUIC stream in one write.
 pub const WRITE_BYTES_MAX: usize = 64 << 10;
-/// How long an endpoint may take to shake hands and answer the first request.
+/// The time that an endpoint has to complete the handshake and respond to the first request.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The next endpoint is dialed as well when the one before has not answered for this long.
+/// The delay before the client also tries the next endpoint, if it has not connected yet.
 pub const DIAL_STAGGER: Duration = Duration::from_millis(150);
-/// Wait after a failed round of dialing; doubles up to [`BACKOFF_MAX`].
+/// The initial delay after the client has failed to connect to every endpoint. It doubles up to
+/// [`BACKOFF_MAX`].
 pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// Longest such wait.
+/// The longest delay between attempts to reconnect.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// A connection is given up when nothing was heard for this long: a node that was killed says nothing. Far shorter than
-/// the usual deadline of a call, so that a read can still be asked elsewhere; a node that is silent for longer than an
-/// election timeout is taken for dead by the other nodes, too.
+/// The time without any packet from the node after which a connection is closed. A node that was killed sends
+/// no notice, so only this timeout detects it.
+///
+/// It is far shorter than the usual request timeout, so that a read can still be retried on another node. The
+/// other nodes also treat a node as dead once it is silent for longer than an election timeout.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Packets that need an acknowledgement before one is sent for them; fewer wait up to [`ACK_DELAY_MAX`], or for a packet
-/// that goes the other way anyway.
+/// The number of packets that may arrive before a QUIC acknowledgement must be sent. Fewer packets are
+/// acknowledged after [`ACK_DELAY_MAX`], or with the next packet in the other direction.
 pub const PACKETS_PER_ACK: u32 = 8;
-/// How long packets wait for their acknowledgement. Far below any timeout of ours.
+/// The longest delay of a QUIC acknowledgement. It is far below all of the client's timeouts.
 pub const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
-/// Bytes a fresh connection may have on their way. More than [`PACKETS_PER_ACK`] packets, or it would stand still until
-/// the delay is over; nodes and clients are near each other, and a burst of requests must not be paced.
+/// The initial congestion window, in bytes. It must exceed [`PACKETS_PER_ACK`] packets, or a new connection
+/// would stall until the delayed acknowledgement. It is large because nodes and clients are close to each
+/// other, and a burst of requests must not be paced.
 pub const INITIAL_WINDOW: u64 = 1 << 20;
-/// A silent connection is probed this often.
+/// The interval between keep-alive packets on an idle connection.
 pub const KEEP_ALIVE: Duration = Duration::from_millis(250);
-/// A pool asks again who leads what when it knows it this long, and is used.
+/// The age at which a pool refreshes its routing table, the next time that it is used.
 pub const ROUTES_AGE_MAX: Duration = Duration::from_secs(1);
-/// How long a node may take to tell.
+/// The timeout of a pool's request for the routing table.
 pub const ROUTES_TIMEOUT: Duration = Duration::from_millis(500);
-/// Wait before a write that takes effect once is sent again; doubles up to [`RESEND_WAIT_MAX`].
+/// The initial delay before an exactly-once write is retried. It doubles up to [`RESEND_WAIT_MAX`].
 pub const RESEND_WAIT_MIN: Duration = Duration::from_millis(5);
-/// Longest such wait.
+/// The longest delay between retries of an exactly-once write.
 pub const RESEND_WAIT_MAX: Duration = Duration::from_millis(200);
-/// By how much the clocks of nodes usually differ, at most. Where they differ by more, a write that takes effect once is refused at first.
+/// The largest expected difference between the nodes' clocks. If they differ by more, the first attempt of an
+/// exactly-once write is rejected.
 pub const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(30);
-/// Where a range's clock is ahead by more, it stays refused: no answer is kept for longer than a day.
+/// The largest lead of a range's clock that exactly-once writes tolerate. Beyond it they keep being rejected,
+/// because nodes keep a response for at most a day.
 pub const RANGE_AHEAD_MAX: Duration = Duration::from_secs(20 * 60 * 60);
-/// Longest timeout of a call. With [`RANGE_AHEAD_MAX`] it stays below the day for which answers are kept.
+/// The longest request timeout. Together with [`RANGE_AHEAD_MAX`], it stays below the one day for which nodes
+/// keep responses.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(3 * 60 * 60);
-/// A node's clock that says a time other than expected by so many milliseconds was set, or this machine has slept.
+/// If a node's clock differs from the client's estimate by this many milliseconds, the client assumes that
+/// the clock was set or that its own machine was suspended.
 pub const CLOCK_STEP_MIN_MS: u64 = 1000;
-/// Socket buffers asked for, in bytes.
+/// The requested size of the socket's send and receive buffers, in bytes.
 pub const SOCKET_BYTES: usize = 4 << 20;
-/// Bytes of answers that may be on their way to us.
+/// The maximum number of response bytes in flight to the client.
 pub const RECEIVE_WINDOW: u32 = 8 << 20;
-/// Bytes of requests that may be on their way from us.
+/// The maximum number of request bytes in flight from the client.
 pub const SEND_WINDOW: u32 = 8 << 20;
 
 const _: () = assert!(PARTS_BYTES_MAX + REQUEST_BYTES_MAX < QUEUE_BYTES_MAX);

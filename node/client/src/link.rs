@@ -1,10 +1,12 @@
-//! One connection with many outstanding calls. Callers append whole frames to a shared buffer and wait for their slot;
-//! one task writes what has gathered in few large writes, reads answers and hands them to the slots. When the
-//! connection is lost every slot is dropped, which tells its caller, and the task dials again.
+//! Multiplexes many concurrent requests over one connection.
 //!
-//! A node executes the calls of a connection in any order. So a write whose caller has stopped waiting keeps its slot until the
-//! node answers it, and later writes to the same key or tag wait for that answer. Otherwise the abandoned write could take effect
-//! after them.
+//! Each caller appends a frame to a shared buffer, and waits on a slot. One task sends the buffer in a few
+//! large writes, reads the responses, and passes each to its slot. When the connection is lost, the task
+//! drops all slots, which wakes their callers with an error, and reconnects.
+//!
+//! A node executes the requests of a connection in any order. So a write whose caller has stopped waiting (an
+//! *abandoned* write) keeps its slot until the node responds, and later writes to the same key or tag wait
+//! for that response. Otherwise the abandoned write could take effect after them.
 
 use crate::dial::{Dialer, Link};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, OUTSTANDING_MAX, QUEUE_BYTES_MAX, WRITE_BYTES_MAX};
@@ -16,44 +18,45 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// What callers and the connection's task share.
+/// The state that the callers share with the connection's task.
 pub(crate) struct Shared {
     queue: Mutex<Queue>,
     wake: Notify,
-    /// Notified when an abandoned write has ended.
+    /// Notified when an abandoned write gets its response, or the connection is lost.
     pub(crate) settled: Notify,
     state: watch::Sender<State>,
 }
 
-/// Whether there is a connection.
+/// The state of the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Frames are sent.
+    /// The client is connected, and can send requests.
     Up,
-    /// Dialing; why the last attempt failed.
+    /// The client is reconnecting. Holds the last error.
     Down(String),
 }
 
 struct Queue {
     outgoing: BytesMut,
     waiting: Slab<Waiter>,
-    /// The number of unanswered, abandoned writes for each result of `written_by`.
+    /// The number of abandoned writes without a response, by the hash that `written_by` returns.
     abandoned: HashMap<u64, usize>,
     stamp: u32,
     up: bool,
-    /// What the connected node speaks.
+    /// The protocol version of the current connection.
     version: Version,
 }
 
 impl Queue {
-    /// Records that the node has answered an abandoned write.
+    /// Records that the node has responded to an abandoned write.
     fn settle(&mut self, written: u64) {
         if let Some(count @ 2..) = self.abandoned.remove(&written) {
             self.abandoned.insert(written, count - 1);
         }
     }
 
-    /// Calls are encoded only here, where the version is known: the next connection may lead to an older node.
+    /// Encodes a request into the send buffer. Encoding happens this late because it depends on the protocol
+    /// version, and the next connection may be to an older node.
     fn append(&mut self, call: &Call<'_>, mark: Option<Mark>, number: u64) {
         let Some(mark) = mark else {
             return call.encode_frame_in(self.version, number, &mut self.outgoing);
@@ -68,16 +71,18 @@ impl Queue {
     }
 }
 
-/// One outstanding call. The stamp tells it from others that used the same slot.
+/// The slot of a request in flight. `stamp` distinguishes the request from earlier ones that used the same
+/// slot.
 struct Waiter {
     stamp: u32,
     answer: oneshot::Sender<Bytes>,
-    /// The result of `written_by` for the call.
+    /// The hash of the key or tag that the request writes, from `written_by`.
     written: Option<u64>,
     is_abandoned: bool,
 }
 
-/// Returns a hash of the tag that `request` writes to, or of its key if that has no tag. Returns `None` if it writes no key.
+/// Returns a hash of the tag that `request` writes to, or of its key if that has no tag. Returns `None` if it
+/// writes no key.
 fn written_by(request: &Request<'_>) -> Option<u64> {
     let Slice(key) = match request {
         Request::Put { key, .. }
@@ -101,18 +106,18 @@ fn written_by(request: &Request<'_>) -> Option<u64> {
     Some(hasher.finish())
 }
 
-/// Why a call was not queued. It definitely was not sent.
+/// The reason why a request was not queued. The request was definitely not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotQueued {
-    /// There is no connection now.
+    /// The client is not connected.
     Down,
-    /// Too much is waiting.
+    /// The send queue is full, or too many requests are in flight.
     Full,
-    /// The node has not answered an abandoned write to the same key or tag.
+    /// The node has not responded to an abandoned write to the same key or tag.
     BehindAbandoned,
 }
 
-/// A call under way. After it is dropped, a late answer is ignored.
+/// A handle to a request in flight. If it is dropped, a later response is ignored.
 pub(crate) struct Outstanding {
     shared: Arc<Shared>,
     number: u64,
@@ -121,7 +126,7 @@ pub(crate) struct Outstanding {
 
 impl Drop for Outstanding {
     fn drop(&mut self) {
-        // Answered or lost: the slot is free already.
+        // The response arrived or the connection was lost, so the slot is already free.
         if self.answer.is_terminated() {
             return;
         }
@@ -140,7 +145,8 @@ impl Drop for Outstanding {
     }
 }
 
-/// A request's number names its slot and the slot's user.
+/// Returns the request number for the wire, which combines the slot index with the stamp of its current
+/// request.
 fn number(stamp: u32, slot: usize) -> u64 {
     u64::from(stamp) << 32 | slot as u64
 }
@@ -159,7 +165,7 @@ impl Shared {
             up: false,
             version: Version::One,
         };
-        let (state, _) = watch::channel(State::Down("not dialed yet".to_string()));
+        let (state, _) = watch::channel(State::Down("not connected yet".to_string()));
         Shared {
             queue: Mutex::new(queue),
             wake: Notify::new(),
@@ -178,12 +184,12 @@ impl Shared {
         self.lock().up
     }
 
-    /// Follows whether there is a connection.
+    /// Returns a receiver that tracks the state of the connection.
     pub(crate) fn state(&self) -> watch::Receiver<State> {
         self.state.subscribe()
     }
 
-    /// Appends the call to what is sent next; with a mark, as one that takes effect once.
+    /// Queues a request for sending. With a `mark`, it is sent as an exactly-once write.
     pub(crate) fn enqueue(
         self: &Arc<Self>,
         call: &Call<'_>,
@@ -223,7 +229,7 @@ impl Shared {
         })
     }
 
-    /// What is to be written next, at most one large write.
+    /// Removes and returns the next chunk of the send buffer, of at most `WRITE_BYTES_MAX` bytes.
     fn take(&self) -> Bytes {
         let mut queue = self.lock();
         let length = queue.outgoing.len().min(WRITE_BYTES_MAX);
@@ -244,7 +250,7 @@ impl Shared {
                     queue.settle(written);
                     self.settled.notify_waiters();
                 }
-                // A caller that is gone has given up; nobody is told.
+                // Sending fails if the caller has stopped waiting, which is fine.
                 let _ = waiter.answer.send(payload);
             }
         }
@@ -257,7 +263,7 @@ impl Shared {
         self.state.send_replace(State::Up);
     }
 
-    /// Drops every slot: their callers learn that the connection is lost.
+    /// Marks the connection as lost, and drops all slots, which wakes their callers with an error.
     fn down(&self, why: String) {
         let mut queue = self.lock();
         queue.up = false;
@@ -271,7 +277,7 @@ impl Shared {
     }
 }
 
-/// Keeps the connection up for as long as it runs.
+/// Serves the connection, and reconnects whenever it is lost. Runs until the task is aborted.
 pub(crate) async fn keep(shared: Arc<Shared>, dialer: Dialer, mut link: Link) {
     loop {
         shared.up(link.version);
@@ -294,13 +300,13 @@ async fn redial(shared: &Shared, dialer: &Dialer) -> Link {
             Ok(link) => return link,
             Err(error) => shared.down(error.to_string()),
         }
-        // pace: a cluster that is down is not dialed in a loop.
+        // pace: back off, so that a cluster that is down is not dialed in a tight loop.
         tokio::time::sleep(backoff).await;
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 
-/// Writes until the connection fails; the reason.
+/// Sends queued requests until the connection fails, and returns the error message.
 async fn write(shared: &Shared, mut send: quinn::SendStream) -> String {
     loop {
         let bytes = shared.take();
@@ -312,7 +318,7 @@ async fn write(shared: &Shared, mut send: quinn::SendStream) -> String {
     }
 }
 
-/// Reads until the connection fails; the reason.
+/// Receives responses until the connection fails, and returns the error message.
 async fn read(shared: &Shared, mut receive: quinn::RecvStream, mut frames: crate::frames::Frames) -> String {
     let mut answers = Vec::new();
     loop {

@@ -1,7 +1,9 @@
-//! Calls for several keys. Keys that share a `{tag}` are one request, and so is every other key; the requests travel together.
+//! Multi-key calls. Keys with the same `{tag}` are sent as one request, and every other key as its own
+//! request. The requests run concurrently.
 //!
-//! They are cut by tag and not by range, so what is atomic does not depend on where ranges end just now. No request ever has to be cut
-//! again, each can take effect exactly once, and each key has an outcome of its own.
+//! Keys are grouped by tag and not by range, so atomicity does not depend on the current range boundaries. As
+//! a result, a request never has to be split again, each request can take effect exactly once, and each key
+//! has its own outcome.
 
 use crate::client::{Client, Write, integer, keep_slice, unexpected};
 use crate::error::{Error, Incomplete};
@@ -15,52 +17,83 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 impl Client {
-    /// The values of keys, in their order; None where there is no such key. Keys that share a `{tag}` are read at one moment.
-    /// Every other key is linearizable by itself: the whole is no snapshot. The timeout is for the whole call.
+    /// Returns the values of `keys` in the same order, with `None` for each key that does not exist.
+    ///
+    /// Keys with the same `{tag}` are read atomically. Every other key is linearizable on its own, so the
+    /// result as a whole is not a snapshot. The timeout applies to the whole call.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any key cannot be read. Returns [`Error::BadRequest`] if the node runs 0.1.0.
     pub async fn get_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         Via::from(self).get_many(keys).await
     }
 
-    /// Writes keys; of a key that is named twice the later value stays. Keys that share a `{tag}` are written all at once or not
-    /// at all. Every other key is written by itself, in no order, and may fail alone. The timeout is for the whole call.
+    /// Writes several keys. If a key appears twice, the later value wins.
+    ///
+    /// Keys with the same `{tag}` are written atomically. All other keys are written independently, in any
+    /// order, and may fail individually. The timeout applies to the whole call.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Incomplete`] with the keys that failed. The call succeeded for all other keys.
     pub async fn put_many(&self, pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<(), Incomplete> {
         Via::from(self).put_many(pairs).await
     }
 
-    /// Removes keys; how many there were. Atomic as far as [`Client::put_many`] is.
+    /// Deletes several keys, and returns how many existed. Keys with the same `{tag}` are deleted atomically,
+    /// and all others independently.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Incomplete`] with the keys that failed. The call succeeded for all other keys.
     pub async fn delete_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<u64, Incomplete> {
         Via::from(self).delete_many(keys).await
     }
 }
 
 impl Pool {
-    /// As [`Client::get_many`]; each key is asked for where its range is led.
+    /// Returns the values of `keys`, reading each from the node that leads its range. See
+    /// [`Client::get_many`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if any key cannot be read.
     pub async fn get_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         Via::from(self).get_many(keys).await
     }
 
-    /// As [`Client::put_many`]; each key goes where its range is led.
+    /// Writes several keys, sending each to the node that leads its range. See [`Client::put_many`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Incomplete`] with the keys that failed. The call succeeded for all other keys.
     pub async fn put_many(&self, pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<(), Incomplete> {
         Via::from(self).put_many(pairs).await
     }
 
-    /// As [`Client::delete_many`]; each key goes where its range is led.
+    /// Deletes several keys, sending each to the node that leads its range. Returns how many existed. See
+    /// [`Client::delete_many`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Incomplete`] with the keys that failed. The call succeeded for all other keys.
     pub async fn delete_many(&self, keys: &[impl AsRef<[u8]>]) -> Result<u64, Incomplete> {
         Via::from(self).delete_many(keys).await
     }
 }
 
-/// A key of a call.
+/// One key of a multi-key call.
 #[derive(Clone, Copy)]
 struct Item<'a> {
-    /// Which of them.
+    /// The key's index in the call's arguments.
     place: usize,
     key: &'a [u8],
-    /// Empty unless it is written.
+    /// The value to write. Empty for reads and deletes.
     value: &'a [u8],
 }
 
-/// The keys of one request, in the order of the call. Never none.
+/// The keys of one request, in the order of the call's arguments. Never empty.
 type Part<'a> = Vec<Item<'a>>;
 
 impl Via {
@@ -89,7 +122,8 @@ impl Via {
         Ok(counts.into_iter().map(i64::unsigned_abs).sum())
     }
 
-    /// The outcome of each part. Only some are under way at a time, so that a long call does not fill the queue of its connection.
+    /// Sends one request per part, and returns their results in order. It limits the requests in flight, so
+    /// that a large call does not fill the connection's send queue.
     async fn each<'a, T, F: Future<Output = Result<T, Error>>>(
         &self,
         parts: &'a [Part<'a>],
@@ -146,7 +180,8 @@ fn keys_of<'a>(part: &[Item<'a>]) -> Vec<Slice<'a>> {
     part.iter().map(|item| Slice(item.key)).collect()
 }
 
-/// What keys of one request have in common: a leading `{tag}` that is not empty, or else all of their bytes.
+/// Returns the bytes by which keys are grouped into requests. This is the leading `{tag}` if it is not empty,
+/// and otherwise the whole key.
 fn bond(key: &[u8]) -> &[u8] {
     match key.iter().position(|byte| *byte == b'}') {
         Some(close @ 2..) if key[0] == b'{' => &key[..=close],
@@ -173,7 +208,7 @@ fn bytes_of(part: &[Item<'_>]) -> usize {
     part.iter().map(|item| item.key.len() + item.value.len()).sum()
 }
 
-/// The answers of all parts, or the keys of those that have none.
+/// Returns the results of all parts if all succeeded, and otherwise the keys of the parts that failed.
 fn all_done<T>(parts: &[Part<'_>], outcomes: Vec<Result<T, Error>>) -> Result<Vec<T>, Incomplete> {
     let (mut answers, mut failed) = (Vec::new(), Vec::new());
     for (part, outcome) in parts.iter().zip(outcomes) {

@@ -1,5 +1,6 @@
-//! Several connections to a cluster, and which of them a key's request should take: one that leads to the node that
-//! leads the key's range. Any node serves every request, so a stale route costs one hop between nodes and nothing else.
+//! A pool of connections that routes each request to the node that leads the key's range.
+//!
+//! Any node can serve any request, so a stale route only costs one extra hop between nodes.
 
 use crate::client::{Client, ClientOptions};
 use crate::error::ConnectError;
@@ -10,27 +11,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
-/// Connections spread over the endpoints. Cheap to clone; must be used within a tokio runtime.
+/// A set of connections, spread over the endpoints, that routes requests to range leaders. It is cheap to
+/// clone, and must be used within a Tokio runtime.
 #[derive(Clone)]
 pub struct Pool(Arc<Inner>);
 
 struct Inner {
     connections: Vec<Client>,
     table: RwLock<Table>,
-    /// Somebody is asking for newer routes.
+    /// Whether a task is refreshing the routing table.
     asking: AtomicBool,
 }
 
-/// What is known of ranges and leaders.
+/// The routing table, which maps ranges to their leaders and nodes to connections.
 struct Table {
     learned: Instant,
     routes: Routes,
-    /// Connections by the node they lead to.
+    /// The indexes of the connections to each node, by node ID.
     at: BTreeMap<u64, Vec<usize>>,
 }
 
 impl Pool {
-    /// Opens `count` connections, each to the next endpoint. Fails when one of them reaches no endpoint at all.
+    /// Opens `count` connections, but at least one. Each starts with the next endpoint in the list.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any of the connections cannot reach any endpoint.
     pub async fn connect(options: ClientOptions, count: usize) -> Result<Pool, ConnectError> {
         let mut connections = Vec::new();
         for i in 0..count.max(1) {
@@ -51,8 +57,13 @@ impl Pool {
         })))
     }
 
-    /// A connection to the node that leads the key's range, as far as is known; otherwise any that is up. Requests of
-    /// one range share a connection: what waits together travels together.
+    /// Returns a connection to the node that is believed to lead the key's range, or else any connection that
+    /// is up. Requests for one range use the same connection, so that they can be batched.
+    ///
+    /// # Panics
+    ///
+    /// May panic if it is called outside of a Tokio runtime, because it spawns a task to refresh stale
+    /// routes.
     pub fn for_key(&self, key: &[u8]) -> &Client {
         let inner = &self.0;
         let (choice, stale) = {
@@ -69,7 +80,7 @@ impl Pool {
         &inner.connections[choice]
     }
 
-    /// All connections.
+    /// Returns all connections of the pool.
     pub fn connections(&self) -> &[Client] {
         &self.0.connections
     }
@@ -84,7 +95,8 @@ impl Inner {
 }
 
 impl Table {
-    /// Asks every connection whom it leads to, and the first that answers for the ranges.
+    /// Builds a routing table. It asks every connection for its node's ID, and takes the ranges from the
+    /// first one that responds.
     async fn learn(connections: &[Client]) -> Table {
         let mut table = Table {
             learned: Instant::now(),
@@ -93,7 +105,8 @@ impl Table {
         };
         for (i, connection) in connections.iter().enumerate().filter(|(_, one)| one.is_up()) {
             let with_ranges = table.routes.ranges.is_empty();
-            // One that does not answer is not chosen; its own calls tell the caller why.
+            // Leave out a connection that does not respond. Requests on that connection report their own
+            // errors.
             let Ok(answer) = connection.with_timeout(ROUTES_TIMEOUT).routes(with_ranges).await else {
                 continue;
             };

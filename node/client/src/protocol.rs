@@ -1,14 +1,16 @@
-//! The native protocol: what clients and nodes say to each other. `docs/reference/native-protocol.md` has the bytes.
+//! The messages of the native protocol between clients and nodes. `docs/reference/native-protocol.md`
+//! specifies their encoding.
 //!
-//! A client opens one bidirectional stream (ALPN `flotilla/1`). Both sides send frames: length of what
-//! follows in the frame, 8 + payload (u32, big endian), the client's number for the request (u64, big endian), payload.
-//! Answers come in any order; one with an empty payload says that the node dropped the request. A payload is a byte for its
-//! [`Version`], and one of the messages here.
+//! A client opens one bidirectional stream (ALPN `flotilla/1`), on which both sides send frames. A frame
+//! consists of the length of the remainder (u32, big endian), a request number that the client chooses (u64,
+//! big endian), and a payload. The payload is one byte for the [`Version`], followed by one message.
+//! Responses arrive in any order. A response with an empty payload means that the node dropped the request.
 //!
-//! **How it grows.** Variants and fields are only ever appended, and a new field is marked as [`added`]. A reader skips fields that
-//! it does not know, so what a node must not overlook in a request makes a new request. A variant that a reader does not know is
-//! an error, so a node answers with a new variant only to a new request. A new field in a public struct or variant still breaks
-//! Rust programs that make one or match it whole: that is a matter of this crate's version, not of the protocol's.
+//! **Extending the protocol.** Only append variants and fields, and mark each new field with [`added`]. A
+//! reader skips unknown fields, so anything that a node must not ignore needs a new request. An unknown
+//! variant is an error, so a node may only send a new response variant in response to a new request. A new
+//! field in a public struct or variant still breaks Rust programs that construct it or match it exhaustively.
+//! That affects this crate's version, but not the protocol's.
 
 pub mod added;
 #[cfg(test)]
@@ -24,17 +26,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Names the protocol in the TLS handshake.
+/// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"flotilla/1";
-/// First byte of a payload in [`Version::One`].
+/// The first byte of a payload in [`Version::One`].
 pub const VERSION: u8 = 1;
-/// The DNS name in every node's certificate, which a client demands.
+/// The DNS name that a client requires in every node's certificate.
 pub const SERVER_NAME: &str = "flotilla-node";
-/// Bytes before a payload.
+/// The size of a frame's header, in bytes.
 pub const HEAD_BYTES: usize = 12;
-/// Bytes of a request's number, which the length of a frame includes.
+/// The size of a request number, in bytes. A frame's length field includes it.
 pub const NUMBER_BYTES: usize = 8;
-/// What [`Rejection::BadRequest`] begins with when the request is newer than the node.
+/// The start of the message in [`Rejection::BadRequest`] when the node is too old to support the request.
 pub const UNSUPPORTED: &str = "the node does not know this request and did nothing: upgrade the node";
 
 /// Borrowed bytes, encoded as one block.
@@ -65,187 +67,196 @@ impl<'de: 'a, 'a> Deserialize<'de> for Slice<'a> {
     }
 }
 
-/// A request and how long the node may take for it.
+/// A request with its timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call<'a> {
-    /// Milliseconds until the client gives up.
+    /// The time until the client stops waiting, in milliseconds.
     pub timeout_ms: u32,
-    /// What it wants.
+    /// The request to execute.
     #[serde(borrow)]
     pub request: Request<'a>,
 }
 
-/// What a client can ask for.
+/// A request from a client to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request<'a> {
-    /// Answers `Done`. The first request on every connection.
+    /// Checks the connection. This is the first request on every connection. The response is `Done`.
     Ping,
-    /// Linearizable. Answers `Value`.
+    /// Reads a key linearizably. The response is `Value`.
     Get {
         /// The key.
         #[serde(borrow)]
         key: Slice<'a>,
     },
-    /// Answers `Done`.
+    /// Sets a key to a value. The response is `Done`.
     Put {
         /// The key.
         key: Slice<'a>,
-        /// Its new value.
+        /// The new value.
         value: Slice<'a>,
     },
-    /// Answers `Deleted`.
+    /// Deletes a key. The response is `Deleted`.
     Delete {
         /// The key.
         key: Slice<'a>,
     },
-    /// One page of keys in order. Answers `Page`.
+    /// Reads one page of keys in order. The response is `Page`.
     Scan {
-        /// First key, included.
+        /// The start key (inclusive).
         start: Slice<'a>,
-        /// First key after it; None: to the end of the key space.
+        /// The end key (exclusive), or `None` for the end of the key space.
         end: Option<Slice<'a>>,
-        /// Most rows in the page; the node may end it sooner.
+        /// The maximum number of rows in the page. The node may return fewer.
         limit: u32,
-        /// Send values too.
+        /// Whether to return values as well as keys.
         values: bool,
     },
-    /// Writes or deletes a key if it is as expected. Answers `Swapped` or `Mismatch`.
+    /// Writes or deletes a key if it meets a condition. The response is `Swapped` or `Mismatch`.
     Cas {
         /// The key.
         key: Slice<'a>,
-        /// What must hold.
+        /// The condition that the key must meet.
         expect: Expect<'a>,
-        /// The new value; None deletes.
+        /// The new value, or `None` to delete the key.
         value: Option<Slice<'a>>,
     },
-    /// Puts and deletes all at once. All keys must share one `{tag}`. Answers `Done`.
+    /// Applies puts and deletes atomically. All keys must start with the same `{tag}`. The response is
+    /// `Done`.
     Batch {
-        /// In this order.
+        /// The operations, in the order in which they are applied.
         operations: Vec<Operation<'a>>,
     },
-    /// Answers `Status`.
+    /// Requests a summary of the cluster. The response is `Status`.
     Status,
-    /// Answers `Ranges`.
+    /// Lists all ranges. The response is `Ranges`.
     RangeLs,
-    /// Answers `Nodes`.
+    /// Lists all nodes. The response is `Nodes`.
     NodeLs,
-    /// Who serves what. Answers `Routes`; cheap, asked again and again.
+    /// Requests the routing table. This is cheap, and clients poll it. The response is `Routes`.
     Routes {
-        /// Without them the answer only names the node.
+        /// Whether to include the ranges. If not, the response only has the node's ID.
         with_ranges: bool,
     },
-    /// The asked node's replica of a range. Answers `Replica`.
+    /// Requests the status of this node's replica of a range. The response is `Replica`.
     ReplicaShow {
-        /// The range's id.
+        /// The range's ID.
         range: u64,
     },
-    /// How much the ranges that the asked node leads are used. Answers `Loads`.
+    /// Requests the size and load of the ranges that this node leads. The response is `Loads`.
     RangeLoads,
-    /// A question to the meta group, in the words of the nodes themselves. Answers `Meta`.
+    /// Queries the meta group. The response is `Meta`.
     Meta {
-        /// Of the version that the nodes speak.
+        /// The query, in the internal encoding of the nodes' version.
         query: Slice<'a>,
     },
-    /// Begins a cluster on a node that belongs to none. Answers `Founded`.
+    /// Creates a cluster on a node that does not belong to one. The response is `Founded`.
     Init,
-    /// A node wants to join; it shows its own certificate. Answers `Received`.
+    /// Asks to join the cluster. The joining node connects with its own certificate. The response is
+    /// `Received`.
     Join {
-        /// What it says of itself, in the words of the nodes.
+        /// The joining node's description of itself, in the nodes' internal encoding.
         newcomer: Slice<'a>,
     },
-    /// Splits ranges. Answers `Split`.
+    /// Splits ranges. The response is `Split`.
     RangeSplit(SplitOrder),
-    /// Whether the replicas on the node are as the others. Answers `Audits`.
+    /// Requests the latest audit results, which show whether this node's replicas match the others. The
+    /// response is `Audits`.
     Audits,
-    /// What time it is. Answers `Clock`.
+    /// Reads the node's wall clock. The response is `Clock`.
     Clock,
-    /// A write that takes effect once, however often it is sent. Answers as that write.
+    /// Wraps a write so that it takes effect once, however often it is sent. The response is that of the
+    /// wrapped write.
     Once {
-        /// What all its repetitions have in common.
+        /// The write's unique ID, which all its retries share.
         mark: Mark,
-        /// It, encoded: one that [`Request::is_repeatable`].
+        /// The encoded write, for which [`Request::is_repeatable`] must be true.
         write: Slice<'a>,
     },
-    /// Whether the nodes' wall clocks agree. Answers `Clocks`.
+    /// Requests the offsets between the nodes' wall clocks. The response is `Clocks`.
     Clocks,
-    /// What is known where replicas and leaders are placed, in the words of the nodes. Answers `Picture`.
+    /// Requests the cluster state that is used to place replicas and leaders. The response is `Picture`.
     Picture,
-    /// An operator's order to the meta group, in the words of the nodes. Answers `Meta`.
+    /// Sends an administrative command to the meta group. The response is `Meta`.
     MetaOrder {
-        /// Of the version that the nodes speak.
+        /// The command, in the internal encoding of the nodes' version.
         command: Slice<'a>,
     },
-    /// A question that the asked node puts to all nodes, in their words. Answers `Inquired`.
+    /// Asks this node to send a query to all nodes. The response is `Inquired`.
     Inquire {
-        /// Of the version that the nodes speak.
+        /// The query, in the internal encoding of the nodes' version.
         question: Slice<'a>,
     },
-    /// `Put` of a value that expires. Answers `Done`.
+    /// Sets a key to a value that expires. The response is `Done`.
     PutWithTtl {
         /// The key.
         key: Slice<'a>,
-        /// Its new value.
+        /// The new value.
         value: Slice<'a>,
-        /// How long it lives; not 0.
+        /// The time to live in milliseconds, which must not be 0.
         ttl_ms: u64,
     },
-    /// `Cas` of a value that expires. Answers `Swapped` or `Mismatch`.
+    /// Sets a key to a value that expires, if the key meets a condition. The response is `Swapped` or
+    /// `Mismatch`.
     CasWithTtl {
         /// The key.
         key: Slice<'a>,
-        /// What must hold.
+        /// The condition that the key must meet.
         expect: Expect<'a>,
-        /// Its new value.
+        /// The new value.
         value: Slice<'a>,
-        /// How long it lives; not 0.
+        /// The time to live in milliseconds, which must not be 0.
         ttl_ms: u64,
     },
-    /// Sets or removes a key's time to live. Answers `Changed`.
+    /// Sets or removes a key's time to live. The response is `Changed`.
     Expire {
         /// The key.
         key: Slice<'a>,
-        /// From now on; 0 removes the key. None: it does not expire.
+        /// The new time to live in milliseconds. 0 deletes the key, and `None` makes it persistent.
         ttl_ms: Option<u64>,
     },
-    /// How long a key still lives. Answers `Ttl`.
+    /// Reads a key's remaining time to live. The response is `Ttl`.
     Ttl {
         /// The key.
         key: Slice<'a>,
     },
-    /// Adds to a number in decimal text; a key that does not exist counts as 0. Answers `Integer`: the sum.
+    /// Adds to an integer that is stored as decimal text. A missing key counts as 0. The response is
+    /// `Integer`, with the new value.
     Increment {
         /// The key.
         key: Slice<'a>,
-        /// What to add.
+        /// The amount to add.
         by: i64,
-        /// How long the key lives if this makes it; not 0.
+        /// The time to live in milliseconds, which only applies if this request creates the key. It must not
+        /// be 0.
         ttl_ms: Option<u64>,
     },
-    /// Reads keys at one moment. All must share one `{tag}`. Answers `Values`.
+    /// Reads several keys atomically. All must start with the same `{tag}`. The response is `Values`.
     GetMany {
         /// The keys.
         keys: Vec<Slice<'a>>,
     },
-    /// Removes keys all at once. All must share one `{tag}`. Answers `Integer`: how many there were.
+    /// Deletes several keys atomically. All must start with the same `{tag}`. The response is `Integer`, with
+    /// the number of keys that existed.
     DeleteMany {
         /// The keys.
         keys: Vec<Slice<'a>>,
     },
 }
 
-/// Which write of whom.
+/// The unique ID and expiry time of an exactly-once write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// Drawn at random by the client.
+    /// The client's ID, which it chooses at random.
     pub client: u128,
-    /// Never used twice by that client.
+    /// The write's sequence number, which the client never reuses.
     pub number: u64,
-    /// Milliseconds since 1970, by a node's clock: until then its answer is remembered, and from then on the write is refused.
+    /// The expiry time on the nodes' clock, in milliseconds since the Unix epoch. The write's response is
+    /// kept until then, and the write is rejected from then on.
     pub expires: u64,
 }
 
 impl Request<'_> {
-    /// Whether it can be the write in a `Once`.
+    /// Returns `true` if this request is a write that can be wrapped in `Once`.
     pub fn is_repeatable(&self) -> bool {
         matches!(
             self,
@@ -261,7 +272,8 @@ impl Request<'_> {
         )
     }
 
-    /// Whether it may change state: if its answer is lost, its outcome is unknown.
+    /// Returns `true` if this request may change state, so that its outcome is unknown if the response is
+    /// lost.
     pub fn is_write(&self) -> bool {
         match self {
             Request::Put { .. }
@@ -299,7 +311,7 @@ impl Request<'_> {
     }
 }
 
-/// What `Cas` demands.
+/// The condition that a key must meet for `Cas` to write it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect<'a> {
     /// The key does not exist.
@@ -312,79 +324,80 @@ pub enum Expect<'a> {
     Value(#[serde(borrow)] Slice<'a>),
 }
 
-/// One part of `Batch`.
+/// One operation of a `Batch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation<'a> {
-    /// Writes a value.
+    /// Sets a key (the first field) to a value (the second field).
     Put(#[serde(borrow)] Slice<'a>, Slice<'a>),
-    /// Removes a key.
+    /// Deletes a key.
     Delete(Slice<'a>),
 }
 
-/// What a node answers.
+/// A response from a node to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response<'a> {
-    /// It was done.
+    /// The request succeeded.
     Done,
-    /// What `Get` found; None: there is no such key.
+    /// The result of `Get`, which is `None` if the key does not exist.
     Value(#[serde(borrow)] Option<Versioned<'a>>),
-    /// Whether there was such a key.
+    /// The result of `Delete`, which is `true` if the key existed.
     Deleted(bool),
-    /// Rows of a scan.
+    /// One page of the results of a scan.
     Page {
-        /// Keys in order, each with its value if values were asked for.
+        /// The keys in order, each with its value if values were requested.
         rows: Vec<Row<'a>>,
-        /// Where to go on; None: the end was reached.
+        /// The start key of the next page, or `None` if the scan is complete.
         next: Option<Slice<'a>>,
     },
-    /// `Cas` wrote; the key has this version now.
+    /// The condition of `Cas` held, and the write was applied. Holds the key's new version.
     Swapped(u64),
-    /// `Cas` found something else, of this version; None: the key does not exist.
+    /// The condition of `Cas` did not hold. Holds the key's current version, or `None` if it does not exist.
     Mismatch(Option<u64>),
-    /// The cluster as this node sees it.
+    /// A summary of the cluster, as this node sees it.
     Status(Status),
     /// All ranges in key order.
     Ranges(Vec<RangeRow>),
-    /// All nodes by id.
+    /// All nodes in ID order.
     Nodes(Vec<NodeRow>),
-    /// It was not done, or nobody knows.
+    /// The request failed, or its outcome is unknown.
     Rejected(Rejection),
-    /// Who serves what.
+    /// The node's routing table.
     Routes(Routes),
-    /// The node's replica of a range; None: it has none.
+    /// The status of the node's replica of a range, or `None` if it has none.
     Replica(Option<ReplicaRow>),
-    /// The ranges that the node leads, by id.
+    /// The size and load of the ranges that the node leads, in ID order.
     Loads(Vec<LoadRow>),
-    /// What the meta group answers, as it says it.
+    /// The meta group's response, in the nodes' internal encoding.
     Meta(Slice<'a>),
-    /// The node began a cluster; false: it belonged to one already, and nothing was changed.
+    /// The result of `Init`. It is `true` if the node created a cluster, and `false` if it already belonged
+    /// to one and is unchanged.
     Founded(bool),
-    /// What the cluster answers to a node that wants to join.
+    /// The cluster's response to `Join`, in the nodes' internal encoding.
     Received(Vec<u8>),
-    /// What was split, or would be.
+    /// The splits that were made, or that a dry run would make.
     Split(SplitReport),
-    /// How the last audits of ranges ended, by range.
+    /// The latest audit result of each of the node's replicas, ordered by range.
     Audits(Vec<AuditRow>),
-    /// Milliseconds since 1970.
+    /// The node's wall clock, in milliseconds since the Unix epoch.
     Clock(u64),
-    /// The nodes whose clocks were compared, by id.
+    /// The clock offset of each node whose clock was compared, in ID order.
     Clocks(Vec<ClockRow>),
-    /// What is known where replicas and leaders are placed, as nodes say it.
+    /// The cluster state that is used to place replicas and leaders, in the nodes' internal encoding.
     Picture(Vec<u8>),
-    /// What each node has answered, as nodes say it.
+    /// Each node's response to `Inquire`, in the nodes' internal encoding.
     Inquired(Vec<u8>),
     /// Whether `Expire` changed something.
     Changed(bool),
-    /// How long a key still lives.
+    /// The remaining time to live of a key.
     Ttl {
-        /// Whether there is such a key.
+        /// Whether the key exists.
         exists: bool,
-        /// None: it does not expire.
+        /// The remaining time in milliseconds, or `None` if the key does not expire.
         left_ms: Option<u64>,
     },
-    /// A sum, or a count.
+    /// The new value of a counter, or the number of deleted keys.
     Integer(i64),
-    /// For each key that was asked for, in that order, its value; None: there is no such key.
+    /// The value of each requested key, in request order. `None` means that the key does not exist.
     Values(Vec<Option<Slice<'a>>>),
 }
 
@@ -394,7 +407,7 @@ pub struct Versioned<'a> {
     /// The value.
     #[serde(borrow)]
     pub value: Slice<'a>,
-    /// Changes with every write to the key.
+    /// The key's version, which changes with every write to the key.
     pub version: u64,
 }
 
@@ -404,43 +417,44 @@ pub struct Row<'a> {
     /// The key.
     #[serde(borrow)]
     pub key: Slice<'a>,
-    /// Its value, if asked for.
+    /// The value, if values were requested.
     pub value: Option<Slice<'a>>,
 }
 
-/// Why a request was not done.
+/// The reason why a request did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
-    /// It definitely had no effect and may be sent again.
+    /// The request definitely had no effect, and is safe to retry.
     Refused(Reason),
-    /// It may or may not have taken effect, or may yet.
+    /// The request may or may not have taken effect, and may still do so later.
     Unknown,
-    /// It makes no sense to this node.
+    /// The node does not understand the request or cannot execute it. Holds the reason.
     BadRequest(String),
-    /// The key is longer than this many bytes.
+    /// The key exceeds the limit, which is given in bytes.
     KeyTooLarge(u64),
-    /// The value is larger than this many bytes.
+    /// The value exceeds the limit, which is given in bytes.
     ValueTooLarge(u64),
-    /// The keys of a batch do not share one `{tag}`.
+    /// The keys of a batch do not start with the same `{tag}`.
     CrossRange,
 }
 
-/// Why a request definitely had no effect.
+/// The reason why a request was rejected without any effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// The range has no leader that this node can reach.
     NoLeader,
-    /// Too much is waiting already.
+    /// Too many requests are already queued.
     Overloaded,
-    /// The node is stopping.
+    /// The node is shutting down.
     Stopping,
-    /// The time ran out before it was proposed or evaluated.
+    /// The request timed out before it was proposed or evaluated.
     TimedOut,
-    /// The key's range is frozen for a merge or is repairing its clock, or the key has just moved to another range.
+    /// The key's range is frozen for a merge or is repairing its clock, or the key has just moved to another
+    /// range.
     Moved,
-    /// Disk space is short: only what frees space is taken.
+    /// Disk space is low, so only writes that free space are accepted.
     NoSpace,
-    /// The node belongs to no cluster yet.
+    /// The node does not belong to a cluster yet.
     NoCluster,
 }
 
@@ -450,235 +464,244 @@ impl fmt::Display for Reason {
             Reason::NoLeader => "the range has no reachable leader",
             Reason::Overloaded => "too many requests are waiting",
             Reason::Stopping => "the node is stopping",
-            Reason::TimedOut => "the time ran out before anything was done",
-            Reason::Moved => "the key's range is frozen for a merge, is repairing its clock, or has just been split",
+            Reason::TimedOut => "the request timed out before it had any effect",
+            Reason::Moved => {
+                "the key's range is frozen for a merge, is repairing its clock, or has just been split"
+            }
             Reason::NoCluster => {
-                "the node belongs to no cluster yet: `flotilla init` begins one there, or start it with --join"
+                "the node belongs to no cluster yet: run `flotilla init` to create one, or start the node \
+                 with --join"
             }
             Reason::NoSpace => "disk space is short: delete keys, or give the nodes more disk space",
         })
     }
 }
 
-/// The cluster in one screen.
+/// A summary of the cluster, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The cluster's id.
+    /// The cluster's ID.
     pub cluster_id: String,
-    /// The node that answers.
+    /// The ID of the responding node.
     pub node: u64,
-    /// Its version.
+    /// The responding node's software version.
     pub version: String,
-    /// Whether it serves requests.
+    /// Whether the responding node is ready to serve requests.
     pub ready: bool,
-    /// Nodes of the cluster.
+    /// The number of nodes in the cluster.
     pub nodes: u64,
-    /// Nodes it can reach, itself included.
+    /// The number of nodes that the responding node can reach, including itself.
     pub nodes_live: u64,
-    /// Ranges of the cluster.
+    /// The number of ranges in the cluster.
     pub ranges: u64,
-    /// Ranges with a leader, as far as it knows.
+    /// The number of ranges whose leader the responding node knows.
     pub ranges_led: u64,
-    /// Ranges it leads itself.
+    /// The number of ranges that the responding node leads.
     pub leads: u64,
-    /// Seconds since it started.
+    /// The number of seconds since the responding node started.
     pub uptime_seconds: u64,
-    /// Ids it can give to new ranges and replicas without asking the meta group.
+    /// The number of IDs that the responding node can assign to new ranges and replicas without asking the
+    /// meta group.
     pub ids_left: u64,
-    /// What the cluster began with, as a checksum: two clusters of one CA differ in it.
+    /// A checksum of the cluster's initial configuration. It distinguishes two clusters that share a CA.
     pub origin: u32,
 }
 
-/// A range as the answering node sees it.
+/// A range, as the responding node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeRow {
-    /// Its id: the group's.
+    /// The range's ID, which is also the ID of its Raft group.
     pub id: u64,
-    /// First key, included.
+    /// The start key (inclusive).
     pub start: Vec<u8>,
-    /// First key after it; None: to the end of the key space.
+    /// The end key (exclusive), or `None` for the end of the key space.
     pub end: Option<Vec<u8>>,
-    /// The node that leads it, if known.
+    /// The node that leads the range, if known.
     pub leader: Option<u64>,
-    /// Nodes that vote; where the answering node has no replica, it takes all for voters.
+    /// The nodes with a voting replica. If the responding node has no replica of the range, it lists all
+    /// replicas as voters.
     pub voters: Vec<u64>,
-    /// The term this node knows.
+    /// The latest Raft term that the responding node knows.
     pub term: u64,
-    /// The last index applied on this node.
+    /// The last index that the responding node has applied.
     pub applied: u64,
-    /// Bumped by every change of the range.
+    /// The range's generation, which every change of the range increments.
     pub generation: u64,
-    /// Nodes that follow and do not vote yet.
+    /// The nodes with a replica that receives the log but does not vote yet.
     pub learners: Vec<u64>,
 }
 
 impl RangeRow {
-    /// Nodes that have a replica, whatever it does.
+    /// Returns the nodes that have a replica of the range, either as a voter or as a learner.
     pub fn homes(&self) -> BTreeSet<u64> {
         self.voters.iter().chain(&self.learners).copied().collect()
     }
 }
 
-/// Where to split ranges.
+/// A request to split ranges. The split points are given by `keys`, `parts` or `by`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitOrder {
-    /// Only this range; None: whichever hold the keys.
+    /// The range to split, or `None` to split whichever ranges contain `keys`.
     pub range: Option<u64>,
-    /// Only if the range is of this generation.
+    /// If set, the range is only split if it has this generation.
     pub generation: Option<u64>,
-    /// Before these keys.
+    /// The keys at which new ranges should start.
     pub keys: Vec<Vec<u8>>,
-    /// Or the range into this many parts of about the same size.
+    /// Splits the range into this many parts of about equal size, instead of at `keys`.
     pub parts: Option<u32>,
-    /// Only say what would be done.
+    /// Whether to only report the splits, without making them.
     pub dry_run: bool,
-    /// Or the range as it would be split by itself.
+    /// Splits the range where an automatic split by size or load would, instead of at `keys`.
     pub by: Option<SplitBy>,
 }
 
-/// Why a range would be split by itself.
+/// The criterion of an automatic split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SplitBy {
-    /// It is large: into parts of the same size.
+    /// Splits the range into parts of equal size.
     Size,
-    /// It is used a lot: into halves that are used alike. Only its leader knows them.
+    /// Splits the range into two halves with equal load. Only the range's leader knows that split point.
     Load,
 }
 
-/// What became of an order to split ranges.
+/// The result of a request to split ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitReport {
-    /// The ranges that were split, as they were.
+    /// The ranges that were split, as they were before.
     pub before: Vec<PartRow>,
-    /// What is in their place.
+    /// The ranges that replace those in `before`.
     pub after: Vec<PartRow>,
-    /// Keys at which a range began already.
+    /// The requested keys that were already the start of a range.
     pub borders: Vec<Vec<u8>>,
 }
 
-/// A range and what it held when it was split.
+/// A range and its size at the time of a split.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartRow {
-    /// Its id; 0: it is not made yet.
+    /// The range's ID, or 0 if it has not been created yet.
     pub id: u64,
-    /// First key, included.
+    /// The start key (inclusive).
     pub start: Vec<u8>,
-    /// First key after it; None: to the end of the key space.
+    /// The end key (exclusive), or `None` for the end of the key space.
     pub end: Option<Vec<u8>>,
-    /// Its generation.
+    /// The range's generation.
     pub generation: u64,
-    /// Keys in it.
+    /// The number of keys in the range.
     pub keys: u64,
-    /// Their bytes, values included.
+    /// The total size of the range's keys and values, in bytes.
     pub bytes: u64,
 }
 
-/// How large a range is and how much it is used: averages over the last seconds, per second.
+/// The size and load of a range. The rates are averages over the last few seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadRow {
-    /// The range's id.
+    /// The range's ID.
     pub range: u64,
-    /// Reads.
+    /// The number of reads per second.
     pub reads: u64,
-    /// Writes.
+    /// The number of writes per second.
     pub writes: u64,
-    /// Bytes of those writes: keys, values and what goes with them.
+    /// The number of bytes written per second, including keys, values and overhead.
     pub written: u64,
-    /// Bytes of its keys and values; None: they are being counted, as after a split.
+    /// The total size of the range's keys and values in bytes, or `None` while it is being recounted, as
+    /// after a split.
     pub bytes: Option<u64>,
-    /// Why it is not split, though it is larger or used more than it should; empty: it is not.
+    /// The reason why the range is not split although it exceeds the size or load limit. Empty if there is no
+    /// such problem.
     pub unsplit: String,
 }
 
-/// How the last audit of a range ended, as the replica of one node saw it.
+/// The result of a range's latest audit (a comparison of its replicas), as seen by one node's replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRow {
-    /// The range's id.
+    /// The range's ID.
     pub range: u64,
-    /// When, in milliseconds since 1970.
+    /// The time of the audit, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// What it found.
+    /// The audit's result for this replica.
     pub verdict: AuditVerdict,
 }
 
-/// What an audit found about a replica.
+/// The result of an audit for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditVerdict {
-    /// Its state is that of most members.
+    /// The replica's state matches that of the majority.
     Same,
-    /// Most members have another state: the replica is barred, and does nothing any more.
+    /// The replica is quarantined and takes no further part in its group, because the majority has a
+    /// different state.
     Barred,
-    /// The replicas differ, and no state is that of most of them.
+    /// The replicas differ, and no state has a majority.
     Unclear,
 }
 
-/// A node's wall clock beside the others, as the answering node has compared them.
+/// The offset of a node's wall clock from the others, as measured by the responding node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockRow {
-    /// The node.
+    /// The node's ID.
     pub node: u64,
-    /// By how many milliseconds it is ahead of the middle one; below 0: behind.
+    /// The number of milliseconds by which the clock is ahead of the median clock. Negative if it is behind.
     pub ahead_ms: i64,
-    /// What is to be thought of it.
+    /// Whether the clock is considered correct.
     pub verdict: ClockVerdict,
 }
 
-/// Whether a clock is right.
+/// The assessment of a node's wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClockVerdict {
-    /// It is near those of most nodes.
+    /// The clock is close to those of a majority of the nodes.
     Right,
-    /// It is far from those of most nodes, which are alike.
+    /// The clock is far from those of a majority of the nodes, which agree with each other.
     Wrong,
-    /// The clocks differ, and no more than half of them are alike.
+    /// The clocks differ, and no majority of them agrees.
     Unclear,
 }
 
-/// A replica, as its own node sees it.
+/// The Raft status of a replica, as its own node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaRow {
-    /// Its id.
+    /// The replica's ID.
     pub id: u64,
-    /// What it does in its group.
+    /// The replica's role in its Raft group.
     pub role: ReplicaRole,
-    /// Its term.
+    /// The replica's current term.
     pub term: u64,
-    /// The replica it follows, or itself.
+    /// The ID of the leading replica, if known. This may be the replica itself.
     pub leader: Option<u64>,
-    /// The log up to this index is gone.
+    /// The index up to which the log has been truncated.
     pub truncated: u64,
-    /// The last index of its log, durable or not.
+    /// The last index of the log, which may not be durable yet.
     pub last: u64,
     /// The last durable index.
     pub durable: u64,
-    /// The commit index it knows.
+    /// The last index that the replica knows to be committed.
     pub commit: u64,
     /// The last applied index.
     pub applied: u64,
     /// The range's generation as of `applied`.
     pub generation: u64,
-    /// The membership in force, by replica.
+    /// The effective membership, in order of replica ID.
     pub members: Vec<MemberRow>,
-    /// For a leader: milliseconds since it last heard a quorum.
+    /// The number of milliseconds since the leader's last contact with a quorum. `None` unless the replica is
+    /// the leader.
     pub quorum_silent_ms: Option<u64>,
 }
 
-/// What a replica does in its group.
+/// The role of a replica in its Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRole {
-    /// Follows a leader, or waits for one.
+    /// The replica follows a leader, or waits for one.
     #[default]
     Follower,
-    /// Asks whether a campaign would succeed.
+    /// The replica is running a pre-vote to find out whether it could win an election.
     PreCandidate,
-    /// Asks for votes.
+    /// The replica is requesting votes.
     Candidate,
-    /// Leads.
+    /// The replica is the leader.
     Leader,
 }
 
 impl ReplicaRole {
-    /// The word for it.
+    /// Returns the role's name in lower case.
     pub fn name(self) -> &'static str {
         match self {
             ReplicaRole::Follower => "follower",
@@ -689,55 +712,56 @@ impl ReplicaRole {
     }
 }
 
-/// A member of a group.
+/// A member of a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRow {
-    /// The replica.
+    /// The member's replica ID.
     pub replica: u64,
-    /// Where it lives.
+    /// The node that hosts the member.
     pub node: u64,
-    /// Whether it votes in the incoming membership.
+    /// Whether the member is a voter. During a membership change, this refers to the incoming configuration.
     pub votes: bool,
-    /// Whether it votes in the outgoing membership of a change that is under way.
+    /// Whether the member is a voter in the outgoing configuration of a membership change in progress.
     pub votes_outgoing: bool,
-    /// What a leader knows of its log: the last index known durable there, and milliseconds since it was heard.
+    /// The last index known to be durable on the member, and the milliseconds since its last response. Only a
+    /// leader reports this.
     pub progress: Option<(u64, u64)>,
 }
 
-/// Who serves what, as the answering node sees it.
+/// The routing table, which maps ranges to their leaders, as the responding node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routes {
-    /// The node that answers.
+    /// The ID of the responding node.
     pub node: u64,
-    /// In key order, without gaps; empty if not asked for.
+    /// The ranges in key order, without gaps. Empty if they were not requested.
     pub ranges: Vec<RouteRow>,
 }
 
-/// One range, as far as a router needs it.
+/// The routing information for one range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRow {
-    /// First key, included.
+    /// The start key (inclusive).
     pub start: Vec<u8>,
-    /// The node that leads it, if known.
+    /// The node that leads the range, if known.
     pub leader: Option<u64>,
 }
 
-/// A node as the answering node sees it.
+/// A node, as the responding node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
-    /// Its id.
+    /// The node's ID.
     pub id: u64,
-    /// `host:port` of its QUIC endpoint.
+    /// The node's QUIC address, as `host:port`.
     pub address: String,
-    /// Whether it can be reached.
+    /// Whether the node is reachable.
     pub live: bool,
-    /// Ranges with a replica there.
+    /// The number of ranges with a replica on the node.
     pub replicas: u64,
-    /// Ranges it leads, as far as the answering node knows.
+    /// The number of ranges that the node leads, as far as the responding node knows.
     pub leads: u64,
-    /// The version of its program; empty while it was not heard.
+    /// The node's software version. Empty until the responding node has had contact with it.
     pub version: String,
-    /// What operators say of it, by name.
+    /// The labels that operators have set on the node, as names and values, sorted by name.
     pub labels: Vec<(String, String)>,
 }
 
@@ -949,7 +973,7 @@ mod tests {
         assert_eq!(&found.encode()[..], b"\x01\x01\x01\x01v\x03");
     }
 
-    /// There one more field breaks every client that is older: mark it as `added`.
+    /// In version 1, an extra field would break all older clients. Mark a new field with `added`.
     #[test]
     fn no_answer_grows_in_version_1() {
         let lengths: Vec<usize> = responses().iter().map(|one| one.encode().len()).collect();

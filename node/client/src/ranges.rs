@@ -1,36 +1,39 @@
-//! A map of key ranges put together from pieces of different age: what a router knows of a cluster whose ranges change
-//! while it looks. The generation of a range decides which piece is newer. Keys that no piece covers are gaps.
-//! Who is told what, and when to ask again, is decided elsewhere.
+//! A map of key ranges that is assembled from reports of different ages.
+//!
+//! A router uses it to track a cluster whose ranges keep changing. A range's generation decides which of two
+//! reports is newer. Keys that no report covers are gaps. The caller decides how reports are exchanged and
+//! when to refresh them.
 
 use bytes::Bytes;
 
-/// What was said of one range.
+/// A report about one range: its bounds at some generation, and associated data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece<T> {
-    /// The range's id.
+    /// The range's ID.
     pub id: u64,
-    /// Bumped by every change of the range; of two pieces with a key in common the higher one is right.
+    /// The range's generation, which every change of the range increments. If two pieces overlap, the one
+    /// with the higher generation is correct.
     pub generation: u64,
-    /// First key, included.
+    /// The start key (inclusive).
     pub start: Bytes,
-    /// First key after it; None: to the end of the key space.
+    /// The end key (exclusive), or `None` for the end of the key space.
     pub end: Option<Bytes>,
-    /// What else is known of it.
+    /// The caller's data about the range.
     pub about: T,
 }
 
-/// What a piece of news changed.
+/// The effect of adding a piece to the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Learned {
-    /// Nothing: it was older than what is known.
+    /// Nothing changed, because the piece was outdated.
     Nothing,
-    /// What is known of a range, but not where it lies.
+    /// The data about a range was updated, but its bounds are unchanged.
     About,
-    /// Which range holds which key.
+    /// The mapping from keys to ranges changed.
     Layout,
 }
 
-/// Ranges in key order. They never overlap, and each id occurs once.
+/// A map of ranges in key order. They never overlap, and each ID occurs only once.
 #[derive(Clone, Debug)]
 pub struct Ranges<T> {
     pieces: Vec<Piece<T>>,
@@ -61,33 +64,40 @@ impl<T> Piece<T> {
 }
 
 impl<T> Ranges<T> {
-    /// In key order.
-    #[expect(clippy::iter_without_into_iter, reason = "nobody loops over it by reference")]
+    /// Returns the pieces in key order.
+    #[expect(
+        clippy::iter_without_into_iter,
+        reason = "no caller loops over a reference to it"
+    )]
     pub fn iter(&self) -> std::slice::Iter<'_, Piece<T>> {
         self.pieces.iter()
     }
 
-    /// The piece that holds this key or, if the key lies in a gap, the one left of the gap (or right of it, if there is
-    /// none): whoever serves that one knows best what became of the key. None: nothing is known.
+    /// Returns the piece that contains `key`, with its position, or `None` if the map is empty.
+    ///
+    /// If the key is in a gap, this returns the piece to the left of the gap, or to the right if there is
+    /// none. The nodes that serve that range are the most likely to know where the key went.
     pub fn nearest(&self, key: &[u8]) -> Option<(usize, &Piece<T>)> {
         let after = self.pieces.partition_point(|piece| piece.start[..] <= *key);
         let at = after.saturating_sub(1);
         self.pieces.get(at).map(|piece| (at, piece))
     }
 
-    /// The pieces from this place on.
+    /// Returns the pieces from position `place` on.
     pub fn from(&self, place: usize) -> &[Piece<T>] {
         self.pieces.get(place..).unwrap_or_default()
     }
 
-    /// The place of the range with this id.
+    /// Returns the position of the range with this ID.
     pub fn place_of(&self, id: u64) -> Option<usize> {
         self.pieces.iter().position(|piece| piece.id == id)
     }
 
-    /// Takes what was said of one range. Of an older range that it overlaps, the part left of it stays: a split leaves
-    /// the left part its id. What lay right of it becomes a gap. Of a piece that newer ones overlap, the part left of
-    /// the first of them is taken.
+    /// Adds a report about one range, and returns what changed.
+    ///
+    /// If it overlaps an older range, that range keeps the part to its left, because the left part of a split
+    /// keeps the ID. The part to its right becomes a gap. If newer pieces overlap the report, only its part
+    /// to the left of the first of them is added.
     pub fn learn(&mut self, mut news: Piece<T>) -> Learned {
         let same = self.place_of(news.id);
         if let Some(known) = same.map(|at| &mut self.pieces[at])
@@ -116,7 +126,8 @@ impl<T> Ranges<T> {
         Learned::Layout
     }
 
-    /// Cuts off what newer pieces of other ranges hold; false: nothing is left.
+    /// Trims `news` to end where the first overlapping piece of another range starts that is at least as new.
+    /// Returns `false` if nothing remains.
     fn cut(&self, news: &mut Piece<T>) -> bool {
         let newer = |piece: &&Piece<T>| {
             piece.id != news.id && piece.generation >= news.generation && piece.overlaps(news)
@@ -142,7 +153,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    /// Small numbers that look random.
+    /// A small pseudorandom number generator.
     struct Dice(u64);
 
     impl Dice {
@@ -169,10 +180,10 @@ mod tests {
         }
     }
 
-    /// Keys of the model: `0..KEYS`.
+    /// The number of keys in the model, which are `0..KEYS`.
     const KEYS: usize = 64;
 
-    /// The cluster as it is, with everything that ever was true.
+    /// The true current ranges of the model cluster, with every state that any range has had.
     struct Truth {
         now: BTreeMap<usize, (u64, u64, usize)>,
         history: Vec<Piece<u64>>,

@@ -1,4 +1,4 @@
-//! Scans as streams: a page is asked for when the one before is used up.
+//! Scans as streams. Each page is requested only when the previous one has been consumed.
 
 use crate::client::{Client, Page};
 use crate::error::Error;
@@ -12,40 +12,43 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 impl Client {
-    /// All keys that begin with `prefix`, in order, with their values.
+    /// Returns a stream of all keys that start with `prefix`, in order, with their values.
     pub fn scan_prefix(&self, prefix: &[u8]) -> Rows {
         Rows::with_prefix(self.into(), prefix)
     }
 
-    /// All keys from `start` up to `end`, which is not among them (None: the end of the key space), in order, with their values.
+    /// Returns a stream of all keys from `start` (inclusive) to `end` (exclusive), in order, with their
+    /// values. An `end` of `None` means the end of the key space.
     pub fn scan_range(&self, start: &[u8], end: Option<&[u8]>) -> Rows {
         Rows::between(self.into(), start, end)
     }
 }
 
 impl Pool {
-    /// As [`Client::scan_prefix`]; each page is asked for where its range is led.
+    /// Scans like [`Client::scan_prefix`], but requests each page from the node that leads its range.
     pub fn scan_prefix(&self, prefix: &[u8]) -> Rows {
         Rows::with_prefix(self.into(), prefix)
     }
 
-    /// As [`Client::scan_range`]; each page is asked for where its range is led.
+    /// Scans like [`Client::scan_range`], but requests each page from the node that leads its range.
     pub fn scan_range(&self, start: &[u8], end: Option<&[u8]>) -> Rows {
         Rows::between(self.into(), start, end)
     }
 }
 
-/// Keys in order, each with its value: a [`Stream`] that holds one page at a time.
+/// A [`Stream`] of keys in order, each with its value. It holds one page in memory at a time.
 ///
-/// A key that exists throughout the scan comes once. Each page is linearizable, and has the client's timeout; the whole is no
-/// snapshot. An error is the last item: [`Rows::after`] lets another scan go on from there.
-#[must_use = "nothing is read until rows are asked for"]
+/// A key that exists throughout the scan appears exactly once. Each page is linearizable and has the client's
+/// timeout, but the scan as a whole is not a snapshot. The stream stops after its first error. Use
+/// [`Rows::after`] to resume with a new scan.
+#[must_use = "a scan reads nothing until it is polled"]
 pub struct Rows {
     via: Via,
-    /// Where the next page begins; None: there is none.
+    /// The start key of the next page, or `None` if there are no more pages.
     start: Option<Bytes>,
     end: Option<Bytes>,
-    /// The caller has had this key. The scan begins at it, for the first one behind it may be longer than keys may be.
+    /// The key passed to `after`. The scan starts at this key and skips it, because its immediate successor
+    /// could exceed the maximum key length.
     had: Option<Bytes>,
     page_rows: u32,
     values: bool,
@@ -71,19 +74,19 @@ impl Rows {
         }
     }
 
-    /// Values are not read: they come empty.
+    /// Makes the scan return empty values, so that they are not read.
     pub fn keys_only(mut self) -> Rows {
         self.values = false;
         self
     }
 
-    /// Asks for so many rows at a time, instead of [`PAGE_ROWS`]. A node may send fewer.
+    /// Sets the number of rows to request per page, instead of [`PAGE_ROWS`]. A node may return fewer.
     pub fn page_rows(mut self, rows: u32) -> Rows {
         self.page_rows = rows.max(1);
         self
     }
 
-    /// Only the keys behind this one.
+    /// Restricts the scan to the keys after `key`.
     pub fn after(mut self, key: &[u8]) -> Rows {
         let key = Bytes::copy_from_slice(key);
         self.start = self.start.map(|start| start.max(key.clone()));
@@ -91,12 +94,17 @@ impl Rows {
         self
     }
 
-    /// The next key and its value; None: that was all. To give up waiting for it loses no row.
+    /// Returns the next key and its value, or `None` when the scan is complete. This method is cancel safe,
+    /// so dropping its future loses no row.
+    ///
+    /// # Errors
+    ///
+    /// Yields an error if a page cannot be read. The scan stops after that.
     pub async fn next(&mut self) -> Option<Result<(Bytes, Bytes), Error>> {
         StreamExt::next(self).await
     }
 
-    /// The request for the next page, if there is one.
+    /// Starts the request for the next page, or returns `None` if there is no next page.
     fn ask(&mut self) -> Option<BoxFuture<'static, Result<Page, Error>>> {
         let (start, end) = (self.start.take()?, self.end.clone());
         if end.as_ref().is_some_and(|end| *end <= start) {
@@ -114,7 +122,7 @@ impl Stream for Rows {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let rows = self.get_mut();
-        // A page may be empty and not the last: its range has no such keys, or they have expired.
+        // A page can be empty without being the last, if its range has no matching keys or they have expired.
         loop {
             if let Some((key, value)) = rows.page.find(|(key, _)| Some(key) > rows.had.as_ref()) {
                 return Poll::Ready(Some(Ok((key, value.unwrap_or_default()))));
@@ -135,7 +143,7 @@ impl Stream for Rows {
     }
 }
 
-/// The first key behind all that begin with the prefix; None: there is none.
+/// Returns the first key after all keys that start with `prefix`, or `None` if there is no such key.
 fn behind(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
     Some([&prefix[..last], &[prefix[last] + 1]].concat())

@@ -1,8 +1,10 @@
-//! Who a client is to the cluster, so that a write that it sends again takes effect once: a random number, one more for each
-//! write, and the time until which its answer is remembered. What is sent again, and when, is decided elsewhere.
+//! Creates the *marks* that let nodes deduplicate retried writes.
 //!
-//! That time is one of the nodes' clocks. What is known of them goes wrong when they are set, and when this machine sleeps: then the
-//! clock by which time is measured here stands still.
+//! A mark consists of a random client ID, a sequence number for the write, and the time until which the nodes
+//! keep the write's response. The retry logic is in `client.rs`.
+//!
+//! The expiry time is on the nodes' clocks, which the client estimates from one reading. The estimate becomes
+//! wrong if those clocks are set, or if this machine is suspended, because its monotonic clock then stops.
 
 use crate::protocol::Mark;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,10 +18,10 @@ pub(crate) struct Session {
     clock: Mutex<Clock>,
 }
 
-/// What a node's clock said: this machine's may be wrong.
+/// A reading of a node's wall clock. The client uses this because its own wall clock may be wrong.
 #[derive(Clone, Copy)]
 struct Clock {
-    /// Milliseconds since 1970.
+    /// The reading, in milliseconds since the Unix epoch.
     said: u64,
     when: Instant,
 }
@@ -30,7 +32,7 @@ impl Clock {
         Clock { said, when }
     }
 
-    /// What it says now, as far as is known.
+    /// Returns an estimate of the node's current time.
     fn now(self) -> u64 {
         self.said.saturating_add(milliseconds(self.when.elapsed()))
     }
@@ -41,7 +43,7 @@ fn milliseconds(time: Duration) -> u64 {
 }
 
 impl Session {
-    /// Begins with what a node's clock says now.
+    /// Creates a session with a random client ID. `clock_ms` is a current reading of a node's clock.
     pub(crate) fn begin(clock_ms: u64) -> Session {
         let mut client = [0; 16];
         let provider = rustls::crypto::aws_lc_rs::default_provider();
@@ -54,12 +56,12 @@ impl Session {
         }
     }
 
-    /// A node's clock says this now.
+    /// Updates the estimate of the nodes' time with a current reading.
     pub(crate) fn set_clock(&self, clock_ms: u64) {
         *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Clock::says(clock_ms);
     }
 
-    /// A new write, which is sent again for no longer than `timeout`.
+    /// Returns the mark for a new write that is retried for at most `timeout`. It expires `slack` after that.
     pub(crate) fn mark(&self, timeout: Duration, slack: Duration) -> Wanted {
         let clock = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
         let mark = Mark {
@@ -71,7 +73,8 @@ impl Session {
     }
 }
 
-/// A mark, and by how much the range's clock may be ahead of the one that it was made by.
+/// A mark, with the amount (`slack`) by which the range's clock may be ahead of the clock that the mark is
+/// based on.
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted {
     pub(crate) mark: Mark,

@@ -1,4 +1,4 @@
-//! Mutual TLS of the client: whom it trusts and how it proves who it is.
+//! The client's configuration for mutual TLS: the CAs that it trusts, and its own certificate and key.
 
 use crate::protocol::ALPN;
 use rustls::RootCertStore;
@@ -9,21 +9,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
 
-/// Why the certificates cannot be used.
+/// The reason why the certificates cannot be used.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// A file cannot be read, or holds no PEM of the kind that is needed.
+    /// A file cannot be read, or does not contain the expected kind of PEM data.
     #[error("{path}: {why}")]
     File {
-        /// The file; `<ca>`, `<cert>` or `<key>` for PEM from memory.
+        /// The file's path, or `<ca>`, `<cert>` or `<key>` for PEM data from memory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         why: String,
     },
-    /// The pieces do not fit together.
+    /// The TLS library rejected the certificates or the key, for example because they do not match.
     #[error("certificates: {0}")]
     Unusable(#[from] rustls::Error),
-    /// The CA cannot be used for QUIC.
+    /// The TLS configuration has no cipher suite that QUIC can use.
     #[error("certificates: no cipher suite for QUIC")]
     NoSuite,
 }
@@ -40,7 +40,7 @@ impl std::fmt::Debug for Tls {
     }
 }
 
-/// PEM, and what an error calls it.
+/// PEM data, with the name to show for it in errors.
 struct Pem<'a> {
     name: &'a Path,
     text: Cow<'a, [u8]>,
@@ -74,12 +74,13 @@ impl<'a> Pem<'a> {
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        // Both forms of an encrypted PEM key say so in plain text.
+        // Both formats of an encrypted PEM key contain this word.
         let is_encrypted = || String::from_utf8_lossy(&self.text).contains("ENCRYPTED");
         PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| match is_encrypted() {
             true => wrong(
                 self.name,
-                "the key is encrypted with a passphrase; `openssl pkey -in OLD -out NEW` writes it without one",
+                "the key is encrypted with a passphrase; remove the passphrase with `openssl pkey -in OLD \
+                 -out NEW`",
             ),
             false => wrong(self.name, error),
         })
@@ -87,7 +88,12 @@ impl<'a> Pem<'a> {
 }
 
 impl Tls {
-    /// Reads PEM files.
+    /// Loads the CA certificate, the client's certificate and its private key from PEM files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read or lacks the expected PEM data, if the key has a passphrase, or if the
+    /// TLS library rejects the certificates or the key.
     pub fn from_files(ca: &Path, cert: &Path, key: &Path) -> Result<Tls, TlsError> {
         Tls::new(
             Pem::of_file(ca)?.certificates()?,
@@ -96,7 +102,13 @@ impl Tls {
         )
     }
 
-    /// Takes what those files hold, as it comes from a variable or a store of secrets.
+    /// Parses the CA certificate, the client's certificate and its private key from PEM data in memory, such
+    /// as environment variables or a secret store.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an argument lacks the expected PEM data, if the key has a passphrase, or if the TLS library
+    /// rejects the certificates or the key.
     pub fn from_pem(
         ca: impl AsRef<[u8]>,
         cert: impl AsRef<[u8]>,
@@ -109,7 +121,11 @@ impl Tls {
         )
     }
 
-    /// Takes certificates as they are.
+    /// Creates the configuration from DER-encoded certificates and a private key.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the TLS library rejects the certificates or the key.
     pub fn from_der(
         ca: CertificateDer<'static>,
         chain: Vec<CertificateDer<'static>>,
@@ -118,7 +134,7 @@ impl Tls {
         Tls::new(vec![ca], chain, key)
     }
 
-    /// Several CAs are trusted while one takes the place of another.
+    /// Builds the QUIC configuration. It accepts several CAs, so that one can be rotated without downtime.
     fn new(
         trusted: Vec<CertificateDer<'static>>,
         chain: Vec<CertificateDer<'static>>,

@@ -1,4 +1,5 @@
-//! One connection or a pool, for what is the same over both: calls for several keys, scans, and the blocking client.
+//! An abstraction over a single connection and a pool. Multi-key calls, scans and the blocking client use it
+//! to work with both.
 
 use crate::client::Client;
 use crate::pool::Pool;
@@ -7,7 +8,7 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(crate) struct Via {
     connections: Connections,
-    /// How long a call may take.
+    /// The timeout of each call.
     pub(crate) timeout: Duration,
 }
 
@@ -18,12 +19,12 @@ enum Connections {
 }
 
 impl Via {
-    /// The connection that a request for this key should take. Must be called within a tokio runtime.
+    /// Returns the connection to use for a request for `key`. Must be called within a Tokio runtime.
     pub(crate) fn client(&self, key: &[u8]) -> Client {
         self.client_within(key, self.timeout)
     }
 
-    /// The same, with less time.
+    /// Returns the connection to use for a request for `key`, with the given timeout.
     pub(crate) fn client_within(&self, key: &[u8], timeout: Duration) -> Client {
         match &self.connections {
             Connections::One(client) => client.with_timeout(timeout),

@@ -1,5 +1,5 @@
-//! The client against a node made for the purpose: it speaks the protocol over real QUIC from a map in memory, and
-//! misbehaves when a key tells it to.
+//! Tests the client against a fake node. The node serves an in-memory map over real QUIC, and misbehaves in
+//! response to special keys.
 
 use bytes::BytesMut;
 use flotilla_client::protocol::{
@@ -76,15 +76,15 @@ struct FakeNode {
     data: Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>,
     connections: Arc<AtomicUsize>,
     routes: Arc<Mutex<Routes>>,
-    /// Milliseconds.
+    /// The node's wall clock, in milliseconds.
     clock: Arc<AtomicU64>,
-    /// By so much that of its ranges is ahead.
+    /// The number of milliseconds by which the ranges' clock is ahead of `clock`.
     ahead: Arc<AtomicU64>,
-    /// Of the writes that came to take effect once.
+    /// The marks of all exactly-once writes that were received.
     marks: Arc<Mutex<Vec<Mark>>>,
-    /// From this connection on, counted from 1, it is a node of c145072.
+    /// The number of the connection, counted from 1, from which the node behaves like 0.1.0.
     old_from: Option<usize>,
-    /// Of all requests, as they came.
+    /// The payloads of all requests, in order of arrival.
     payloads: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
@@ -136,7 +136,8 @@ impl FakeNode {
             .is_some_and(|from| self.connections.load(Ordering::SeqCst) >= from)
     }
 
-    /// What a node of c145072 says to what it does not know; None: it knows it, or this is no such node.
+    /// Returns the rejection that a node of 0.1.0 sends for an unsupported request. Returns `None` if 0.1.0
+    /// supports the request, or if this node is not imitating it.
     fn refuse_as_old(&self, number: u64, payload: &[u8], request: &Request<'_>) -> Option<BytesMut> {
         let inner = match request {
             Request::Once { write, .. } => write.0.to_vec(),
@@ -153,7 +154,7 @@ impl FakeNode {
         Some(out)
     }
 
-    /// None: no answer at all.
+    /// Returns the response frame for a request, or `None` to send no response.
     fn answer(&self, number: u64, call: &Call<'_>, connection: &quinn::Connection) -> Option<BytesMut> {
         let mut out = BytesMut::new();
         if let Request::Once { mark, write } = call.request {
@@ -192,7 +193,8 @@ impl FakeNode {
         Some(out)
     }
 
-    /// What is remembered of marks is kept for a day at most.
+    /// Handles an exactly-once write. It rejects a mark that has expired, or that would have to be kept for
+    /// more than a day.
     fn answer_once(
         &self,
         number: u64,
@@ -271,7 +273,7 @@ impl FakeNode {
     }
 }
 
-/// What may tell the node to misbehave: mostly the key.
+/// Returns the bytes that select the fake node's misbehaviour for a request, which are usually its key.
 fn told_by<'a>(request: &Request<'a>) -> Option<&'a [u8]> {
     match request {
         Request::Get { key } | Request::Put { key, .. } | Request::Increment { key, .. } => Some(key.0),
@@ -378,7 +380,8 @@ async fn a_lost_connection_makes_writes_unknown_and_reads_go_on() {
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 
-/// A machine that slept has a clock that stood still: for it, the nodes' clocks have jumped.
+/// The monotonic clock of a suspended machine stops, so to the client the nodes' clocks appear to have
+/// jumped.
 #[tokio::test]
 async fn a_client_that_slept_or_whose_nodes_clocks_were_set_writes_on() {
     let node = FakeNode::default();
@@ -468,7 +471,8 @@ async fn strangers_are_told_apart_at_once() {
     }
 }
 
-/// Two nodes, keys from "m" on led by `second`, the others by node 1.
+/// Sets the routes of both nodes, so that node `second` leads the keys from "m" on, and node 1 leads the
+/// others.
 fn lead(nodes: &[FakeNode; 2], second: u64) {
     let row = |start: &[u8], leader| RouteRow {
         start: start.to_vec(),
@@ -503,7 +507,7 @@ async fn a_pool_asks_the_leader_and_follows_it() {
     while !holds(&nodes[0], b"z") {
         assert!(Instant::now() < deadline, "the pool never learns who leads now");
         pool.for_key(b"z").put(b"z", b"v").await.expect("written");
-        // pace: routes are asked for once a second.
+        // pace: the pool refreshes its routes once a second.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
@@ -525,7 +529,7 @@ impl FakeNode {
         }
     }
 
-    /// The first byte of each request since this was asked last.
+    /// Returns the protocol version of each request that has arrived since the last call.
     fn versions(&self) -> Vec<u8> {
         let mut payloads = self.payloads.lock().expect("not poisoned");
         payloads.drain(..).map(|payload| payload[0]).collect()
@@ -580,7 +584,7 @@ async fn a_scan_reads_no_page_before_it_is_wanted_and_ends_at_an_error() {
     }
     node.versions();
     let rows = client.scan_prefix(b"").page_rows(2).map_ok(|(key, _)| key);
-    // It goes to another task, as callers will have it.
+    // Move the stream to another task, as callers will, which requires it to be `Send`.
     let mut rows = tokio::spawn(async { rows }).await.unwrap();
     for (key, pages) in [("a", 1), ("b", 0), ("c", 1), ("d", 0)] {
         assert_eq!(rows.next().await, Some(Ok(key.into())));
@@ -665,7 +669,8 @@ fn a_blocking_client_keeps_its_connection_between_calls() {
     let (node, authority) = (FakeNode::default(), Authority::new());
     let (at, _endpoint) = runtime.block_on(async { node.start(&authority) });
     let client = blocking::Client::connect(ClientOptions::new([at.to_string()], authority.tls())).unwrap();
-    std::thread::sleep(flotilla_client::limits::IDLE_TIMEOUT * 2); // pace: longer than a connection may be silent
+    // pace: wait for longer than the idle timeout
+    std::thread::sleep(flotilla_client::limits::IDLE_TIMEOUT * 2);
     assert_eq!(client.put(b"k", b"v"), Ok(()));
     assert_eq!(node.connections.load(Ordering::SeqCst), 1);
     let rows = client.scan_prefix(b"k");

@@ -1,13 +1,19 @@
-//! For a field that a message gets later: `#[serde(default, with = "added")]`, behind all that it has.
+//! Serde helpers for a field that is added to an existing message. Put the field last, and mark it with
+//! `#[serde(default, with = "added")]`.
 //!
-//! Version 1 leaves the field out, because its readers could not skip it. In version 2 it is a field like any other. Where it was
-//! left out, or the writer did not know it, it has its default.
+//! Version 1 omits the field, because its readers could not skip it. Version 2 encodes it like any other
+//! field. If it was omitted, or the sender did not know it, it gets its default value.
 //!
-//! Serde lets a type ask one thing of a format: `is_human_readable`. Postcard, which is version 1, says no; version 2 and JSON say yes.
+//! The helpers detect the version with `is_human_readable`, which is the only property of a format that Serde
+//! exposes. It is false for Postcard, which is version 1, and true for version 2 and JSON.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Writes the field, but not in version 1.
+/// Serializes the field, except in protocol version 1.
+///
+/// # Errors
+///
+/// Returns any error from the serializer.
 pub fn serialize<T: Serialize, S: Serializer>(field: &T, serializer: S) -> Result<S::Ok, S::Error> {
     match serializer.is_human_readable() {
         true => field.serialize(serializer),
@@ -15,7 +21,11 @@ pub fn serialize<T: Serialize, S: Serializer>(field: &T, serializer: S) -> Resul
     }
 }
 
-/// Reads the field, but not in version 1.
+/// Deserializes the field, or returns its default in protocol version 1.
+///
+/// # Errors
+///
+/// Returns any error from the deserializer.
 pub fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     match from.is_human_readable() {
         true => T::deserialize(from),

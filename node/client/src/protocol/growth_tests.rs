@@ -1,9 +1,9 @@
-//! This version beside a next one, whose messages have more fields and variants.
+//! Tests compatibility with a hypothetical future version whose messages have more fields and variants.
 
 use super::payload::{alone, read};
 use super::*;
 
-/// What a field may be, to be skipped without knowing it.
+/// The type of a future field, which current readers must skip without knowing it.
 type Extra = Vec<(String, Option<i64>)>;
 
 fn extra() -> Extra {
@@ -18,7 +18,7 @@ struct NextRow {
     extra: Extra,
 }
 
-/// The first variants of `Response`.
+/// The first variants of `Response`, as a future version might extend them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 enum NextResponse {
     Done {
@@ -35,7 +35,7 @@ enum NextResponse {
     },
 }
 
-/// The same answers in this version and in the next, where each new field holds this.
+/// Returns pairs of equivalent responses in the current and the future version. Each new field holds `extra`.
 fn answers(extra: &Extra) -> Vec<(Response<'static>, NextResponse)> {
     let extra = || extra.clone();
     let row = |key: &'static [u8]| Row {
@@ -95,7 +95,7 @@ fn fields_of_a_next_version_are_skipped_in_requests() {
         timeout_ms: 9,
         request: Request::Get { key: Slice(b"k") },
     };
-    // One more behind the key, and one behind the request.
+    // The payload has one unknown field after the key, and another after the request.
     assert_eq!(Call::read(&[2, 7, 9, 1, 3, 1, b'k', 77, 88]), Ok(get));
 }
 

@@ -1,4 +1,5 @@
-//! Messages as payloads and frames, in either version. No I/O.
+//! Encodes and decodes messages as payloads and frames, in both protocol versions. This module performs no
+//! I/O.
 
 use super::{Call, HEAD_BYTES, NUMBER_BYTES, Request, Response, Slice, VERSION, reader, writer};
 use crate::limits::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
@@ -8,18 +9,21 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
 
-/// How a message is written. Both versions have the same messages.
+/// A protocol version, which determines how messages are encoded. Both versions have the same messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Version {
-    /// Postcard. Nothing says where a row ends, so nothing can be skipped, and no message gets another field here.
+    /// Plain Postcard encoding. Structs have no length prefix, so a reader cannot skip unknown fields, and no
+    /// message can gain a field in this version.
     One = 1,
-    /// The same, but fields stand in records that begin with their length.
+    /// Postcard encoding in which fields are grouped into length-prefixed records, so that readers can skip
+    /// unknown ones.
     Two = 2,
 }
 
 impl Version {
-    /// In which to go on with whoever sent this payload: its own, or the nearest one that this side speaks.
+    /// Returns the version to use with the sender of `payload`. This is the payload's own version, or the
+    /// nearest one that this side supports.
     pub fn of(payload: &[u8]) -> Version {
         match payload.first() {
             Some(2..) => Version::Two,
@@ -28,14 +32,14 @@ impl Version {
     }
 }
 
-/// Bytes that are not this protocol.
+/// An error for bytes that are not valid in this protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// A length beyond the limit for its direction.
+    /// The payload's length, given in bytes, exceeds the limit for requests or responses.
     TooLong(usize),
-    /// A version this side does not speak.
+    /// The payload has a protocol version that this side does not support.
     Version(u8),
-    /// Anything else.
+    /// The bytes are invalid in some other way.
     Garbage,
 }
 
@@ -44,9 +48,12 @@ impl fmt::Display for Malformed {
         match self {
             Malformed::TooLong(length) => write!(f, "a payload of {length} bytes is over the limit"),
             Malformed::Version(version) => {
-                write!(f, "protocol version {version}, this side speaks 1 and 2")
+                write!(
+                    f,
+                    "unsupported protocol version {version}: only versions 1 and 2 are supported"
+                )
             }
-            // Clients know a node of version 1 by these words when it does not know their request.
+            // Clients match this text to detect that a node of 0.1.0 does not support their request.
             Malformed::Garbage => write!(f, "not a message of protocol version {VERSION}"),
         }
     }
@@ -54,22 +61,22 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// Why a payload was not read; tells more than [`Malformed`].
+/// The reason why a payload could not be decoded. It is more specific than [`Malformed`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unreadable {
-    /// It is too long, of an unknown version, or no message of version 1.
+    /// The payload is too long, has an unknown version, or is not a valid message of version 1.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// It is no message of version 2.
+    /// The payload is not a valid message of version 2.
     #[error("not a message of protocol version 2")]
     Broken,
-    /// It holds a variant that this side does not know.
+    /// The payload contains an enum variant that this side does not know.
     #[error("unknown {of} number {number}")]
     Newer {
         /// The name of the enum.
         of: &'static str,
-        /// That of the variant.
+        /// The number of the unknown variant.
         number: u32,
     },
 }
@@ -84,29 +91,51 @@ impl Unreadable {
 }
 
 impl<'a> Call<'a> {
-    /// Reads a request's payload, of either version.
+    /// Decodes a request payload of either version.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is too long, has an unsupported version, is malformed, or contains an unknown
+    /// variant.
     pub fn read(payload: &'a [u8]) -> Result<Call<'a>, Unreadable> {
         read(payload, REQUEST_BYTES_MAX)
     }
 
-    /// As [`Call::read`], but tells less of what is wrong.
+    /// Decodes a request payload like [`Call::read`], but with a less specific error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is too long, has an unsupported version, is malformed, or contains an unknown
+    /// variant.
     pub fn decode(payload: &'a [u8]) -> Result<Call<'a>, Malformed> {
         Call::read(payload).map_err(Unreadable::malformed)
     }
 
-    /// Appends a whole frame.
+    /// Appends the request to `out` as a complete frame in `version`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the frame is 4 GiB or larger.
     pub fn encode_frame_in(&self, version: Version, number: u64, out: &mut BytesMut) {
         frame(self, version, number, out);
     }
 
-    /// Appends a whole frame in version 1.
+    /// Appends the request to `out` as a complete frame in version 1.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the frame is 4 GiB or larger.
     pub fn encode_frame(&self, number: u64, out: &mut BytesMut) {
         self.encode_frame_in(Version::One, number, out);
     }
 }
 
 impl<'a> Request<'a> {
-    /// Reads the write in a `Once`. It holds no other `Once`, so that reading does not recurse.
+    /// Decodes the write inside a `Once`. A nested `Once` is rejected, so decoding never recurses.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are not a valid request, or if [`Request::is_repeatable`] is false for it.
     pub fn read_once(write: Slice<'a>) -> Result<Request<'a>, Unreadable> {
         let request: Request<'a> = read(write.0, REQUEST_BYTES_MAX)?;
         match (request.is_repeatable(), Version::of(write.0)) {
@@ -116,49 +145,71 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// As [`Request::read_once`], but tells less of what is wrong.
+    /// Decodes the write inside a `Once` like [`Request::read_once`], but with a less specific error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are not a valid request, or if [`Request::is_repeatable`] is false for it.
     pub fn decode_once(write: Slice<'a>) -> Result<Request<'a>, Malformed> {
         Request::read_once(write).map_err(Unreadable::malformed)
     }
 
-    /// The request alone, for `Once`.
+    /// Encodes the request in `version`, without a frame or timeout, for use inside `Once`.
     pub fn encode_in(&self, version: Version) -> Bytes {
         alone(self, version)
     }
 
-    /// The request alone, in version 1.
+    /// Encodes the request in version 1, without a frame or timeout.
     pub fn encode(&self) -> Bytes {
         self.encode_in(Version::One)
     }
 }
 
 impl<'a> Response<'a> {
-    /// Reads a response's payload, of either version.
+    /// Decodes a response payload of either version.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is too long, has an unsupported version, is malformed, or contains an unknown
+    /// variant.
     pub fn read(payload: &'a [u8]) -> Result<Response<'a>, Unreadable> {
         read(payload, RESPONSE_BYTES_MAX)
     }
 
-    /// As [`Response::read`], but tells less of what is wrong.
+    /// Decodes a response payload like [`Response::read`], but with a less specific error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is too long, has an unsupported version, is malformed, or contains an unknown
+    /// variant.
     pub fn decode(payload: &'a [u8]) -> Result<Response<'a>, Malformed> {
         Response::read(payload).map_err(Unreadable::malformed)
     }
 
-    /// Appends a whole frame.
+    /// Appends the response to `out` as a complete frame in `version`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the frame is 4 GiB or larger.
     pub fn encode_frame_in(&self, version: Version, number: u64, out: &mut BytesMut) {
         frame(self, version, number, out);
     }
 
-    /// Appends a whole frame in version 1.
+    /// Appends the response to `out` as a complete frame in version 1.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the frame is 4 GiB or larger.
     pub fn encode_frame(&self, number: u64, out: &mut BytesMut) {
         self.encode_frame_in(Version::One, number, out);
     }
 
-    /// The payload alone.
+    /// Encodes the response as a payload in `version`, without a frame header.
     pub fn encode_in(&self, version: Version) -> Bytes {
         alone(self, version)
     }
 
-    /// The payload alone, in version 1.
+    /// Encodes the response as a payload in version 1, without a frame header.
     pub fn encode(&self) -> Bytes {
         self.encode_in(Version::One)
     }
@@ -204,7 +255,7 @@ fn payload<T: Serialize>(value: &T, version: Version, out: &mut BytesMut) {
     }
 }
 
-/// Lets postcard append to a buffer, whole blocks at a time.
+/// An adapter that lets Postcard append to a `BytesMut`, copying whole slices at a time.
 struct Append<'a>(&'a mut BytesMut);
 
 impl Flavor for Append<'_> {

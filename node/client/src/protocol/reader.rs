@@ -1,11 +1,12 @@
-//! Reads version 2, as `writer.rs` writes it. Of a record it takes the fields that it knows, and goes on behind the record.
+//! The deserializer for protocol version 2, the counterpart of `writer.rs`. It reads the known fields of each
+//! record, and skips the remainder.
 
 use super::Unreadable;
 use serde::Deserialize;
 use serde::de::value::U32Deserializer;
 use serde::de::{self, DeserializeSeed, Visitor};
 
-/// Reads a value; what follows it is skipped.
+/// Decodes a value, and ignores any bytes after it.
 pub(super) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Unreadable> {
     T::deserialize(&mut Reader(bytes))
 }
@@ -16,7 +17,7 @@ impl de::Error for Unreadable {
     }
 }
 
-/// What is left of a payload, or of a record.
+/// The unread remainder of a payload or record.
 struct Reader<'de>(&'de [u8]);
 
 impl<'de> Reader<'de> {
@@ -58,7 +59,7 @@ impl<'de> Reader<'de> {
     }
 }
 
-/// Methods that read one thing and show it to the visitor.
+/// Defines deserializer methods that read one primitive value and pass it to the visitor.
 macro_rules! plain {
     ($($method:ident: $read:ident => $visit:ident;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
@@ -78,7 +79,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         deserialize_u128: number => visit_u128;
         deserialize_bytes: block => visit_borrowed_bytes;
         deserialize_byte_buf: block => visit_borrowed_bytes;
-        // The visitors of texts take bytes, and see to it that they are UTF-8.
+        // String visitors accept bytes, and check that they are valid UTF-8.
         deserialize_str: block => visit_borrowed_bytes;
         deserialize_string: block => visit_borrowed_bytes;
     }
@@ -105,7 +106,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
         let left = self.number()?;
-        // Memory is reserved by this count, and each element has a byte at least.
+        // Check the count, because it is used to reserve memory. Each element takes at least one byte.
         if left > self.0.len() {
             return Err(Unreadable::Broken);
         }
@@ -185,7 +186,8 @@ struct Record<'de>(Reader<'de>);
 impl<'de> de::SeqAccess<'de> for Record<'de> {
     type Error = Unreadable;
 
-    /// None: the writer did not know this field. That is an error unless the field has a default.
+    /// Returns the next field, or `None` if the sender did not know it. Serde treats that as an error unless
+    /// the field has a default.
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,

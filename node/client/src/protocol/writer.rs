@@ -1,11 +1,12 @@
-//! Writes version 2: postcard's forms, but the fields of a struct, a tuple or a variant are a record, which begins with its length.
+//! The serializer for protocol version 2. It uses Postcard's encodings, but wraps the fields of each struct,
+//! tuple or variant in a length-prefixed record.
 
 use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 use serde::ser::{self, Impossible};
 use std::fmt::Error;
 
-/// Appends a value.
+/// Appends the encoding of `value` to `out`.
 pub(super) fn write<T: Serialize>(value: &T, out: &mut BytesMut) {
     let written = value.serialize(Writer(out));
     written.expect("messages hold no maps, characters or fractions");
@@ -34,7 +35,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Fields that are being written. One byte before them is kept for their length, which is enough for most.
+/// A record that is being written. One byte is reserved before it for its length, which is enough for most
+/// records.
 struct Record<'a> {
     out: &'a mut BytesMut,
     start: usize,
@@ -57,7 +59,7 @@ impl Record<'_> {
     }
 }
 
-/// Methods that write their argument as the number that it is turned into.
+/// Defines serializer methods that convert their argument to an unsigned number and write it as a varint.
 macro_rules! numbers {
     ($($method:ident($value:ident: $type:ty) => $number:expr;)*) => {$(
         fn $method(self, $value: $type) -> Result<(), Error> {
@@ -67,7 +69,7 @@ macro_rules! numbers {
     )*};
 }
 
-/// Methods for what the protocol has no form for.
+/// Defines serializer methods that fail, for the types that the protocol cannot encode.
 macro_rules! formless {
     ($($method:ident($type:ty);)*) => {$(
         fn $method(self, _: $type) -> Result<(), Error> {
@@ -114,14 +116,15 @@ impl<'a> ser::Serializer for Writer<'a> {
         Err(Error)
     }
 
-    /// As it is, so that a `Vec<u8>` is written as bytes are.
+    /// Writes the byte unchanged, so that a `Vec<u8>` has the same encoding as a byte string.
     fn serialize_u8(self, byte: u8) -> Result<(), Error> {
         self.0.put_u8(byte);
         Ok(())
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Error> {
-        /// For the lengths of the records around them: or a large buffer would be doubled for a few bytes.
+        /// Extra capacity for the length prefixes of the enclosing records. Without it, a large buffer would
+        /// be doubled for a few more bytes.
         const SPARE: usize = 32;
         self.0.reserve(bytes.len() + SPARE);
         put_number(self.0, bytes.len() as u128);
@@ -201,7 +204,7 @@ impl ser::SerializeSeq for Writer<'_> {
     }
 }
 
-/// Serde has five traits for what is one thing here.
+/// Implements Serde's five traits for compound values, which are all encoded as records.
 macro_rules! records {
     ($($trait:ident::$method:ident($($name:ty)?);)*) => {$(
         impl ser::$trait for Record<'_> {
