@@ -1,8 +1,11 @@
-//! Whether there is room for more: in the ring, in the memtables, on the disk. What is queued counts as taken, so that
-//! a turn which fills the room leaves the reserve to hard states and births that come later.
+//! Computes how many more writes the store can accept, given the space in the log ring, the memtables and the
+//! disk.
 //!
-//! Long before the memtables are full, the log's thread slows writes down. That needs no refusals, and it also slows the
-//! leaders whose follower this node is.
+//! Queued records count as used space. A turn that uses all the capacity that it was given therefore leaves
+//! the ring's reserve for hard states and replica creations that come later.
+//!
+//! The log thread slows writes down long before the memtables are full. This avoids rejecting writes, and it
+//! also slows down the leaders that replicate to this node.
 
 use super::Engine;
 use crate::limits::{
@@ -14,7 +17,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Engine {
-    /// What one worker may still take; each has an equal share, as all may take theirs at once.
+    /// Returns the capacity that one worker may still use. Each worker gets an equal share, because all of
+    /// them may use their shares at the same time.
     pub(crate) fn room(&self) -> Room {
         let share = self.options.workers as u64;
         let (space, disk_bytes) = self.disk_room();
@@ -23,7 +27,8 @@ impl Engine {
         let memory = if self.run_pressure() < 1.0 { memory } else { 0 };
         Room {
             log_bytes: self.log_room() / share,
-            // The disk limits a turn, but only `space` refuses for lack of it.
+            // Free disk space limits the size of a turn, but only the `space` level makes the worker reject
+            // writes because the disk is full.
             memory_bytes: disk_bytes.map_or(0, |bytes| (memory / share).min((bytes / 2 / share).max(1))),
             space,
         }
@@ -31,7 +36,8 @@ impl Engine {
 
     /// Returns how far merges are behind: 0 if they keep up, and 1 if writes must be refused.
     fn run_pressure(&self) -> f64 {
-        // Deletes must go on even if no merge fits, and without threads nothing promises a merge.
+        // Deletes must be accepted even if there is no disk space for a merge. Without background threads,
+        // there is no guarantee that a merge ever runs.
         if !self.has_threads.load(Ordering::Relaxed) || !self.is_space_ample() {
             return 0.0;
         }
@@ -54,15 +60,16 @@ impl Engine {
         self.less_padding(self.ring_room().saturating_sub(queued))
     }
 
-    /// What entries may take of so many bytes: records are padded to whole blocks. Two records that follow each other
-    /// hold more than one of full length would, so there are at most so many of them.
+    /// Returns how much of `bytes` is left for entries after records are padded to whole blocks.
+    ///
+    /// Any two consecutive records hold more than one full record, which bounds the number of records.
     fn less_padding(&self, bytes: u64) -> u64 {
         let full = (self.record_bytes_max() as u64).min(RECORD_BYTES_SOFT as u64);
         bytes.saturating_sub((2 * bytes / full + 2) * BLOCK_BYTES)
     }
 
-    /// True when the next appends may find no room, so that a checkpoint must release some whatever was written since
-    /// the last one.
+    /// Returns `true` if the free space in the ring is smaller than its reserve, so the next appends may not
+    /// fit. A checkpoint must then free space, however little was written since the last one.
     pub(crate) fn is_ring_crowded(&self) -> bool {
         self.ring_room() < lock(&self.log.ring).ring.reserve()
     }

@@ -1,6 +1,14 @@
-//! Checkpoints: one consistent cut of all workers is flushed as extents and published in one commit, then the ring's tail advances.
-//! The tail follows one cut behind: entries get a whole interval to be truncated before they are copied to the cold
-//! table. Also the last checkpoint of a clean stop, which leaves the log as it is.
+//! Runs checkpoints, which write the memtables to the state file and free space in the log.
+//!
+//! A checkpoint starts with a *cut*: every worker freezes its memtable at the end of a turn, and submits a
+//! *group row* (applied index, descriptor and other metadata) for each group that changed. The checkpoint
+//! thread flushes the frozen memtables as extents, and publishes them together with the group rows in one
+//! durable commit. It then advances the tail of the log ring.
+//!
+//! The tail stays one checkpoint behind. Live entries that the tail passes must be copied to the cold table,
+//! and the delay gives the groups a whole checkpoint interval to truncate them first.
+//!
+//! A clean shutdown writes a final checkpoint, which does not move the tail.
 
 use super::Engine;
 use super::transaction::Publication;
@@ -22,7 +30,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once, PoisonError};
 
 impl Engine {
-    /// The cut that this worker has not frozen for yet; begins one when it is time.
+    /// Returns the cut for which `worker` still has to freeze its memtable, if any. Starts a cut if one is
+    /// due.
     pub(crate) fn cut_wanted(&self, worker: usize) -> Option<CutId> {
         let (id, begun) = {
             let mut cuts = lock(&self.checkpoints.cuts);
@@ -38,7 +47,7 @@ impl Engine {
         id
     }
 
-    /// Begins a cut, at once or after the one that is running, and wakes the workers.
+    /// Starts a cut and wakes the workers. If a checkpoint is in progress, the cut starts after it.
     pub(crate) fn want_cut(&self) {
         let begun = lock(&self.checkpoints.cuts).want(self.options.workers);
         if begun {
@@ -46,7 +55,8 @@ impl Engine {
         }
     }
 
-    /// The next turns begin a cut, and another one after it: that moves the tail to where the log ends now.
+    /// Schedules two checkpoints in a row, starting with the workers' next turns. Together they move the tail
+    /// to the current end of the log.
     pub(crate) fn shorten_log(&self) {
         let due = self.options.ring_bytes / CUT_SHARE;
         self.checkpoints
@@ -55,7 +65,7 @@ impl Engine {
         lock(&self.checkpoints.cuts).again = true;
     }
 
-    /// Completions without rows: the workers' next turn asks `cut_wanted`.
+    /// Wakes the workers with an empty `Checkpointed` completion, so that their next turn calls `cut_wanted`.
     fn wake_workers(&self, except: Option<usize>) {
         for worker in (0..self.options.workers).filter(|worker| Some(*worker) != except) {
             self.complete(worker, Completion::Checkpointed { rows: Vec::new() });
@@ -69,22 +79,30 @@ impl Engine {
             || self.is_ring_crowded()
     }
 
-    /// Takes one worker's rows; its memtable is frozen already.
+    /// Records the group rows that `worker` submits for `cut`. The worker must already have frozen its
+    /// memtable.
     pub(crate) fn freeze(&self, worker: usize, cut: CutId, rows: Vec<GroupRow>) {
         let frozen = self.memory(worker).frozen.as_ref().map(|frozen| frozen.cut);
         assert_eq!(
             frozen,
             Some(cut),
-            "the state machine of worker {worker} did not freeze the store's rows. What it keeps elsewhere is lost with the log that a \
-             checkpoint cuts, so freezing them is not enough: use `multiraft::node::Machine`, which is saved and loaded"
+            "the state machine of worker {worker} did not freeze the store's rows. Freezing them is not \
+             enough if it keeps its state elsewhere, because that state is lost when a checkpoint truncates \
+             the log. Use `multiraft::node::Machine`, whose state is saved and loaded"
         );
         if let Some(group) = self.unkept(worker, &rows) {
             warn_of_unkept(group);
         }
         let mut cuts = lock(&self.checkpoints.cuts);
-        assert_eq!(cuts.id, cut, "worker {worker} froze for a cut that nobody wants");
+        assert_eq!(
+            cuts.id, cut,
+            "worker {worker} froze for a cut that was not requested"
+        );
         let CutState::Wanted(frozen) = &mut cuts.state else {
-            panic!("worker {worker} froze for cut {}, which is not wanted", cut.0);
+            panic!(
+                "worker {worker} froze for cut {}, which is not waiting for workers",
+                cut.0
+            );
         };
         assert!(
             frozen[worker].is_none(),
@@ -96,7 +114,8 @@ impl Engine {
         self.checkpoints.cut_ready.notify_one();
     }
 
-    /// A group that has applied entries, though its worker's state machine froze nothing and marked nothing.
+    /// Returns a group that has applied entries although the worker's state machine neither wrote rows nor
+    /// called `mark_applied`. The checkpoint then holds none of that group's state.
     pub(crate) fn unkept(&self, worker: usize, rows: &[GroupRow]) -> Option<GroupId> {
         if !self.memory(worker).frozen.as_ref()?.table.groups.is_empty() {
             return None;
@@ -109,7 +128,8 @@ impl Engine {
         rows.iter().find(has_applied).map(|row| row.group)
     }
 
-    /// Writes the checkpoint for which all workers froze. False: there is none.
+    /// Writes the pending checkpoint, once all workers have frozen their memtables. Returns `false` if no
+    /// checkpoint is ready, if it does not fit on the disk, or if a shutdown interrupted it.
     pub(crate) fn checkpoint_once(&self) -> bool {
         if !lock(&self.checkpoints.cuts).is_ready() {
             return false;
@@ -158,7 +178,8 @@ impl Engine {
         true
     }
 
-    /// State never runs ahead of its row: what a worker froze must be named by its rows.
+    /// Asserts that every group with frozen writes has a group row that covers them. The stored state must
+    /// never be ahead of the applied index in the row.
     fn check_rows(&self, rows: &[Vec<GroupRow>]) {
         for (worker, rows) in rows.iter().enumerate() {
             let memory = self.memory(worker);
@@ -172,7 +193,7 @@ impl Engine {
                     progress.applied
                 );
             }
-            // Parent and child: one without the other would lose the child's keys.
+            // A split needs the rows of both parent and child. Storing only one would lose the child's keys.
             for group in frozen.table.moved.keys() {
                 assert!(
                     rows.contains_key(group),
@@ -188,7 +209,8 @@ impl Engine {
             .collect()
     }
 
-    /// Writes the frozen memtables as extents. Returns `None` if there is no disk space, or if a stop did not wait.
+    /// Writes the frozen memtables as extents. Returns `None` if there is not enough disk space, or if a
+    /// shutdown interrupted the flush.
     fn flush_if_it_fits(&self, frozen: &[Arc<Frozen>]) -> Option<Vec<NewExtent>> {
         let mut size = Size::default();
         frozen.iter().for_each(|frozen| size += frozen.table.size);
@@ -202,8 +224,10 @@ impl Engine {
         extents
     }
 
-    /// Makes the plan and the extents durable, and lets reads see them. Returns `false` if a stop did not wait for it. The
-    /// caller still holds the frozen memtables, so that no worker has to free them.
+    /// Makes the plan and the extents durable, and visible to reads. Returns `false` if a shutdown
+    /// interrupted the commit.
+    ///
+    /// The caller keeps a reference to the frozen memtables, so that no worker pays for freeing them.
     fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) -> bool {
         let change = |next: &mut Publication| {
             next.version.add(&self.runs, extents)?;
@@ -218,14 +242,14 @@ impl Engine {
         };
         let published = self.writer().publish(change, forget_frozen);
         let is_stored = self.outcome("write a checkpoint", published).is_some();
-        self.space.note_freed(PAGE_BYTES); // at least the old rows
+        self.space.note_freed(PAGE_BYTES); // At least the old group rows were freed.
         self.counters
             .checkpoints
             .fetch_add(u64::from(is_stored), Ordering::Relaxed);
         is_stored
     }
 
-    /// Whether a last checkpoint of this size takes too long for the stop.
+    /// Returns `true` if a fast shutdown (`Store::close_soon`) must skip a final checkpoint of this size.
     fn is_too_long(&self, size: Size) -> bool {
         self.is_hurried.load(Ordering::Relaxed) && (size.entries > BRIEF_ROWS || size.bytes > BRIEF_BYTES)
     }
@@ -255,14 +279,15 @@ impl Engine {
         Ok(())
     }
 
-    /// The tail moved with the checkpoint: the index learns what is cold, then the room is free.
+    /// Applies a durable checkpoint's new tail in memory. The index marks the copied entries as cold before
+    /// the ring may reuse their space.
     fn advance_tail(&self, plan: &CheckpointPlan) {
         lock(&self.log.index).stored(plan);
         lock(&self.log.ring).release(plan.bound);
         self.log.ring_changed.notify_all();
     }
 
-    /// The checkpoint thread.
+    /// Runs the checkpoint thread until the store stops.
     pub(crate) fn checkpoint_until_stopped(&self) {
         loop {
             self.space.is_blocked.store(false, Ordering::Relaxed);
@@ -274,7 +299,8 @@ impl Engine {
             }
             let is_blocked = self.space.is_blocked.load(Ordering::Relaxed);
             if is_blocked || !cuts.is_ready() {
-                // A blocked thread pauses even if a cut is ready, because a full ring wants one cut after another.
+                // If disk space blocks the thread, it pauses even when a cut is ready. A full ring requests
+                // one cut after another, so the thread would spin otherwise.
                 let waits = |cuts: &mut Cuts| !self.is_stopping() && (is_blocked || !cuts.is_ready());
                 let waited = self
                     .checkpoints
@@ -289,9 +315,15 @@ impl Engine {
         }
     }
 
-    /// After the workers and the threads ended: writes what was applied, and leaves the tail where it is. False: some group's
-    /// state machine did not say up to where its state goes, a split is younger than its groups' rows or was not replayed,
-    /// or there is no disk space or no time: the next start applies it again.
+    /// Writes the final checkpoint of a clean shutdown, without moving the log's tail. The workers and the
+    /// background threads must have exited.
+    ///
+    /// Returns `false` if no checkpoint was written, in which case the next start applies the entries again.
+    /// This happens if:
+    ///
+    /// * a state machine wrote rows without marking its applied index,
+    /// * a split or a membership change is newer than the group's row, or a split was not replayed yet, or
+    /// * there is not enough disk space or time.
     pub(crate) fn final_checkpoint(&self) -> bool {
         if self.state.is_cut_off()
             || self.is_too_long(self.memtable_size())
@@ -333,7 +365,7 @@ impl Engine {
         let mut cuts = lock(&self.checkpoints.cuts);
         let started = std::mem::replace(&mut cuts.state, CutState::Running);
         if let CutState::Wanted(rows) = started {
-            // Positions come from the memtables; descriptors only from here.
+            // The memtables provide the applied indexes, but only these rows have the descriptors.
             let mut index = lock(&self.log.index);
             for row in rows.iter().flatten().flatten() {
                 index.froze(row, None);
@@ -344,19 +376,21 @@ impl Engine {
     }
 }
 
-/// It is no error: a program may keep its state in files of its own.
+/// Warns once that a checkpoint holds no state for `group`. This is not an error, because a program may keep
+/// its state in its own files.
 fn warn_of_unkept(group: GroupId) {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let _ = writeln!(
             std::io::stderr(),
-            "store-redb: a checkpoint holds nothing of what {group} has applied, and no start will apply it again. A state in memory is \
-             lost then: use `multiraft::node::Machine`. If it is kept elsewhere, say so with `WorkerState::mark_applied`"
+            "store-redb: a checkpoint holds none of the state that {group} has applied, and a restart will \
+             not apply those entries again. State that is only in memory will be lost, so use \
+             `multiraft::node::Machine`. If the state is stored elsewhere, call `WorkerState::mark_applied`"
         );
     });
 }
 
-/// Where the keys of groups went in this cut.
+/// Returns the new storage locations of the groups whose key ranges changed in this cut.
 fn moved(frozen: &[Arc<Frozen>]) -> BTreeMap<GroupId, Arc<Places>> {
     let moved = frozen.iter().flat_map(|frozen| &frozen.table.moved);
     moved
@@ -388,7 +422,8 @@ fn write_tombstones(transaction: &WriteTransaction, plan: &CheckpointPlan) -> Re
 }
 
 impl CheckpointPlan {
-    /// What it changes in the cold table.
+    /// Returns the number of entries that this plan adds to or removes from the cold table, and the bytes
+    /// that it adds.
     fn size(&self) -> Size {
         let removed = self.remove.iter().map(|(_, indexes)| indexes.end - indexes.start);
         Size {
@@ -400,8 +435,10 @@ impl CheckpointPlan {
 }
 
 impl LogIndex {
-    /// Some group applied a change of its membership since its last row. Its descriptor says who the members are, and only a
-    /// row brings the new one: the log must be kept, so that the change is applied again.
+    /// Returns `true` if a group has applied a membership change since its last group row.
+    ///
+    /// The descriptor lists the members, and only a new group row stores the new descriptor. The final
+    /// checkpoint must then be skipped, so that the next start applies the change again.
     fn changed_members(&self, frozen: &[Arc<Frozen>]) -> bool {
         let mut progress = frozen.iter().flat_map(|frozen| &frozen.table.groups);
         progress.any(|(group, progress)| {
@@ -413,10 +450,10 @@ impl LogIndex {
         })
     }
 
-    /// What was applied since the groups' last rows.
+    /// Advances each group's applied index to the one in the frozen memtables.
     fn take_applied(&mut self, frozen: &[Arc<Frozen>]) {
         for (group, progress) in frozen.iter().flat_map(|frozen| &frozen.table.groups) {
-            // Gone: a tombstone that the worker did not hear about.
+            // The group is missing if a tombstone removed it before the worker was notified.
             let Some(log) = self.groups.get_mut(group) else {
                 continue;
             };

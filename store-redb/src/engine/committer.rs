@@ -1,6 +1,8 @@
-//! Group commit: the batches of all workers that wait are one record, one write, one fsync. While a record is being written the
-//! next one gathers; there is no timer. Acknowledgements leave in submit order, after the index of the log in memory
-//! (`log/index/`) is up to date.
+//! Writes the log with group commit.
+//!
+//! The waiting batches of all workers become one record, which takes one write and one fsync. While a record
+//! is being written, new batches collect in the next one, so no timer is needed. Batches are acknowledged in
+//! the order in which they were submitted, after the in-memory log index (`log/index/`) has been updated.
 
 use super::Engine;
 use crate::error::AmendError;
@@ -17,19 +19,20 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// What one step of the committer did.
+/// The outcome of one call of `Engine::commit_once`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitStep {
-    /// Nothing waits.
+    /// No record was waiting.
     Idle,
-    /// One record is durable and acknowledged.
+    /// One record was made durable, and its batches were acknowledged.
     One,
-    /// The ring has no room; this many releases were seen.
+    /// The record did not fit into the ring. The value counts how often the ring has released space, so that
+    /// the caller can wait for the next release.
     Full(u64),
 }
 
 impl Engine {
-    /// Queues a worker's batch. Returns at once.
+    /// Queues a worker's batch for the log thread, without blocking.
     pub(crate) fn submit(&self, worker: usize, batch: LogBatch) {
         let events = self.events(worker, &batch);
         let bytes_max = self.record_bytes_max();
@@ -66,13 +69,13 @@ impl Engine {
         self.log.work.notify_one();
     }
 
-    /// The largest record of this ring: whole blocks.
+    /// Returns the size of the largest record that this ring accepts, which is a whole number of blocks.
     pub(crate) fn record_bytes_max(&self) -> usize {
         let share = self.options.ring_bytes / 8 / BLOCK_BYTES * BLOCK_BYTES;
         usize::try_from(RECORD_BYTES_MAX.min(share)).expect("at most RECORD_BYTES_MAX")
     }
 
-    /// Makes the oldest waiting record durable and acknowledges what it holds.
+    /// Makes the oldest waiting record durable, and acknowledges its batches.
     pub(crate) fn commit_once(&self) -> CommitStep {
         let _writing = lock(&self.log.writing);
         let Some(mut record) = lock(&self.log.queue).take() else {
@@ -92,7 +95,8 @@ impl Engine {
         CommitStep::One
     }
 
-    /// Makes a batch durable as one record, whole or not at all. For a file that no worker uses: nobody hears of it.
+    /// Writes a batch atomically and durably, as one record. No completion is delivered, so this is only for
+    /// a store without workers.
     pub(crate) fn commit_whole(&self, batch: &LogBatch) -> Result<(), AmendError> {
         let _writing = lock(&self.log.writing);
         let bytes_max = self.record_bytes_max();
@@ -120,7 +124,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Room for a record in the ring, or how many releases were seen when there was none.
+    /// Reserves space for a record, and returns its offset in the ring. If the ring is full, the error holds
+    /// the number of times that it has released space.
     fn place(&self, bytes: usize) -> Result<u64, u64> {
         let length = ring_bytes(bytes);
         loop {
@@ -142,7 +147,10 @@ impl Engine {
         }
     }
 
-    /// Adds a segment to the ring, unless somebody did since `ready` was read, or it `is_needless` meanwhile.
+    /// Extends the usable part of the ring by filling one more segment with zeros.
+    ///
+    /// Does nothing if another thread has extended the ring beyond `ready`. Gives up as soon as `is_needless`
+    /// returns `true`.
     pub(crate) fn fill_once(&self, ready: u64, is_needless: &dyn Fn() -> bool) {
         let _filling = lock(&self.log.filling);
         if lock(&self.log.ring).ring.ready() != ready {
@@ -155,7 +163,7 @@ impl Engine {
         }
     }
 
-    /// One durable write; then the index knows what it held.
+    /// Writes a record durably at `offset`, and then adds its contents to the log index.
     fn write(&self, record: &mut Record, offset: u64) {
         let sequence = lock(&self.log.index).durable.sequence;
         let commits = lock(&self.remembered).commits;
@@ -215,7 +223,8 @@ impl Engine {
         }
     }
 
-    /// The committer's thread: ends when the store stops and nothing waits, or nothing can be written any more.
+    /// Runs the log thread. Returns when the store is stopping and either the queue is empty or the ring is
+    /// full.
     pub(crate) fn commit_until_stopped(&self) {
         let mut throttle = Throttle::default();
         loop {
@@ -240,7 +249,7 @@ impl Engine {
         }
     }
 
-    /// False: the store stops.
+    /// Blocks until the ring releases space again. Returns `false` if the store is stopping.
     fn wait_for_room(&self, releases: u64) -> bool {
         let mut state = lock(&self.log.ring);
         while state.releases == releases {
@@ -260,7 +269,7 @@ impl Engine {
         self.record_bytes_max() - RECORD_OVERHEAD_MAX
     }
 
-    /// The filler's thread: the ring's next segment is filled before the head reaches it.
+    /// Runs the thread that fills the ring's next segment with zeros before the log reaches it.
     pub(crate) fn fill_until_stopped(&self) {
         loop {
             let ready = {
@@ -285,18 +294,19 @@ impl Engine {
     }
 }
 
-/// Slows the log down while flushes or merges are behind. After a pause, all records that wait are written without another
-/// one, so a vote waits for one pause at most.
+/// Slows the log down while flushes or merges are behind. After a pause, all records that wait are written
+/// without another one, so a vote waits for one pause at most.
 #[derive(Debug, Default)]
 struct Throttle {
-    /// The bytes of the log for which the thread has paused, or did not have to.
+    /// The number of log bytes that are accounted for: the thread has paused for them, or no pause was
+    /// needed.
     paid_bytes: u64,
-    /// The records that are still to be written after the last pause.
+    /// The number of records that were queued at the end of the last pause and are not written yet.
     exempt_records: usize,
 }
 
 impl Throttle {
-    /// A shorter pause is saved up, because the system cannot sleep that precisely.
+    /// The shortest pause. Shorter ones are accumulated, because the system cannot sleep that precisely.
     const PAUSE_MIN: Duration = Duration::from_micros(500);
 
     fn after_record(&mut self, engine: &Engine) {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-/// Plain counters; see `store::Stats`.
+/// Counters since the store was opened. `Stats` and `RunStats` document them.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) commits: AtomicU64,
@@ -23,6 +23,6 @@ pub(crate) struct Counters {
     pub(crate) scrub_passes: AtomicU64,
     pub(crate) scrub_bytes: AtomicU64,
     pub(crate) scrub_errors: AtomicU64,
-    /// When the last pass ended, in seconds since 1970; 0: none did.
+    /// The time at which the last scrub pass completed, in seconds since the Unix epoch, or 0 if none has.
     pub(crate) scrub_ended: AtomicU64,
 }

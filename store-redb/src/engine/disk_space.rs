@@ -1,14 +1,18 @@
-//! Accounts for disk space. Only the file system's free space counts. The state file is sparse, and redb may write into a
-//! hole although it has free pages, so free pages count only after the sweep has returned them.
+//! Tracks free disk space, and keeps the store from filling the disk.
+//!
+//! Only the file system's free space counts. The state file is sparse, and redb may write into a hole
+//! although it has free pages. Free pages therefore count only after the sweep has returned them to the file
+//! system.
 //!
 //! Two rules keep the disk from ever being full:
 //!
-//! * Every batch checks the free space just before it is written. A flush leaves room for commits, a merge also for the
-//!   next flush, and a snapshot for everything.
-//! * Admission stops early enough that the next flush, a round of deletes and a merge step always fit. Deletes are flushed
-//!   as tombstones, merges drop the rows that they hide, and the sweep returns the pages. So deleting always frees space.
+//! * Every batch checks the free space just before it is written. A flush leaves space for commits. A merge
+//!   also leaves space for the next flush, and a snapshot leaves space for all of these.
+//! * The store stops accepting writes early enough that the next flush, a round of deletes and a merge step
+//!   always fit. Deletes are flushed as tombstones, merges drop the rows that they hide, and the sweep
+//!   returns the pages. So deleting always frees space.
 //!
-//! The log has its space from the start.
+//! The log needs no accounting, because its space is allocated when it is created.
 
 use super::Engine;
 use crate::limits::{
@@ -22,20 +26,24 @@ use multiraft::{Index, Space};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The bytes that a stored row takes beside its user key and value: three lengths, and its share of the filter.
+/// The bytes that a stored row takes in addition to its user key and value: three lengths, and its share of
+/// the Bloom filter.
 const ROW_OVERHEAD: u64 = 16;
-/// The bytes that the smallest extent takes beside its rows: its summary and its row in the table of objects, twice.
+/// The bytes that the smallest extent takes in addition to its rows. This is twice the size of its summary
+/// and its row in the `objects` table.
 const EXTENT_OVERHEAD: u64 = 512;
 
-/// The bound of a flush may be this many times what the flush takes, above all for deletes of long keys.
+/// The factor by which `flush_bound` may overestimate the size of a flush, especially for deletes of long
+/// keys.
 const FLUSH_BOUND_EXCESS: u64 = 4;
 
-/// A better level is reported only this long after the last report. A worse one is reported at once.
+/// The minimum time between a report of the disk space level and a report of a better level. A worse level is
+/// reported at once.
 const RECOVERY_REPORT_PAUSE: Duration = Duration::from_secs(3);
 
 /// The space that must be free for each level of [`Space`].
 struct Needs {
-    /// With this much, the next flush should fit and so does a step of a merge, though not both at once.
+    /// The free space with which either the next flush or one merge step should fit, though not both at once.
     progress: u64,
     low: u64,
     short: u64,
@@ -49,7 +57,7 @@ impl Engine {
 
     /// Asks the disk for its free space, and returns the bytes that can be written.
     pub(crate) fn read_free_space(&self) -> u64 {
-        // If the query fails, the previous values stay.
+        // If the query for free space fails, keep the previous values.
         if let Ok(found) = self.state.space() {
             self.space.free.store(found.free, Ordering::Relaxed);
             self.space
@@ -59,7 +67,10 @@ impl Engine {
         self.available()
     }
 
-    /// Free pages that cannot be punched count only if the file system could also fill all holes, which redb may use first.
+    /// Returns the bytes that can be written, as of the last query for free space.
+    ///
+    /// Free pages that cannot be punched count only if the file system could also fill all holes in the state
+    /// file, because redb may use the holes first.
     fn available(&self) -> u64 {
         let (free, unpunched) = (self.space.free(), self.unpunched());
         let holes = self.state.bytes().saturating_sub(self.space.used());
@@ -76,7 +87,8 @@ impl Engine {
             .saturating_sub(self.state.written())
     }
 
-    /// Records that the file system cannot punch holes. `live` bytes were in use when `written` bytes had been written.
+    /// Records that the file system cannot punch holes. `live` bytes were in use when `written` bytes had
+    /// been written.
     pub(crate) fn note_unpunched(&self, live: u64, written: u64) {
         self.space.can_punch.store(false, Ordering::Relaxed);
         self.space.unpunched.store(
@@ -85,17 +97,18 @@ impl Engine {
         );
     }
 
-    /// Reads the free space, and reports a change of its level.
+    /// Queries the free disk space, and calls `Options::on_space` if its level changed.
     pub(crate) fn look_at_space(&self) {
         self.read_free_space();
         self.count_unapplied();
-        // The lock orders the reports of the two threads that look.
+        // The checkpoint thread and the merge thread both call this. The lock keeps their reports in order.
         let mut reported = lock(&self.space.reported);
         let now = self.disk_space();
         if std::mem::replace(&mut reported.seen, now) != now {
             self.wake_upkeep();
         }
-        // Near a limit, the level changes with every checkpoint and sweep.
+        // Delay reports of a better level, because near a limit the level changes with every checkpoint and
+        // sweep.
         let is_paused = self.has_threads.load(Ordering::Relaxed)
             && reported.at.is_some_and(|at| at.elapsed() < RECOVERY_REPORT_PAUSE);
         if now > reported.level || now < reported.level && !is_paused {
@@ -113,17 +126,19 @@ impl Engine {
             self.space.used()
         };
         match self.runs.shape().has_legacy && self.space.freed() >= u64::MAX / 2 {
-            true => self.space.freed() - u64::MAX / 2, // the size of the rows of format 2 is not known
+            // The size of format 2 rows is unknown, so the estimate cannot be capped by the file size.
+            true => self.space.freed() - u64::MAX / 2,
             false => self.space.freed().min(file.saturating_sub(objects)),
         }
     }
 
-    /// Returns the level of the free space, and the bytes that may be written before the level falls. The bytes are `None`
-    /// if deletes must wait until the earlier ones are flushed and merged.
+    /// Returns the level of the free space, and the bytes that may be written before the level falls. The
+    /// bytes are `None` if deletes must wait until the earlier ones are flushed and merged.
     pub(crate) fn disk_room(&self) -> (Space, Option<u64>) {
         let available = self.available();
         let mut needs = self.needs();
-        // Entries that were applied since the last count are counted twice. That matters only near the limit.
+        // Entries that were applied since the last count are counted twice. Count again only near the limit,
+        // where the error matters.
         if available < needs.ample && self.space.appended.load(Ordering::Relaxed) >= RECOUNT_BYTES {
             self.count_unapplied();
             needs = self.needs();
@@ -141,7 +156,8 @@ impl Engine {
             false => (Space::Gone, Some(0)),
         });
         if self.space.holds_tail.load(Ordering::Relaxed) {
-            space = space.max(Space::Short); // so that the program truncates its logs before the ring is full
+            // Report a shortage, so that the program truncates its logs before the ring is full.
+            space = space.max(Space::Short);
         }
         self.space.state.store(space as u8, Ordering::Relaxed);
         (space, slack)
@@ -173,14 +189,15 @@ impl Engine {
     fn needs(&self) -> Needs {
         let memtable = self.options.memtable_bytes;
         let flush = self.flush_need();
-        // A small store cannot need more for a merge than it holds.
+        // A merge in a small store needs at most twice the space that the store holds.
         let stored = self.runs.shape().bytes.max(self.space.used());
         let geometry = self.geometry();
         let reserve = flush + self.commit_reserve() + geometry.merge_reserve().min(2 * (stored + flush));
-        // The last entry of a turn may exceed the turn's room.
+        // The last entry of a turn may exceed the capacity that the turn was given.
         let entry = (self.record_bytes_max() as u64).min(memtable / 4);
         let short = reserve + (memtable / SHORT_SHARE).max(MARGIN_BYTES_MIN) + entry / 2;
-        // If merges have nothing left to free, only more deletes can help. They may then use the reserve, but for one step.
+        // If merges have nothing left to free, only more deletes can help. Deletes may then use all of the
+        // merge reserve except two steps.
         let low = match self.space.is_settled.load(Ordering::Relaxed) {
             true => reserve.min(flush + self.commit_reserve() + 2 * geometry.step_bytes()),
             false => reserve,
@@ -193,14 +210,17 @@ impl Engine {
         }
     }
 
-    /// Returns an upper bound of what flushing all accepted writes takes.
+    /// Returns an upper bound on the disk space needed to flush all accepted writes.
     pub(crate) fn flush_need(&self) -> u64 {
         let [unapplied, appended] =
             [&self.space.unapplied, &self.space.appended].map(|bytes| bytes.load(Ordering::Relaxed));
         self.flush_bound(self.memtable_size()) + (unapplied + appended) / 4 * 5
     }
 
-    /// A key is stored in its row and may be repeated in the index. Each partition gets an extent with a partly filled page.
+    /// Returns an upper bound on the disk space needed to flush memtables of this `size`.
+    ///
+    /// A key is stored in its row and may be repeated in the index. Each partition gets an extent with a
+    /// partly filled page.
     fn flush_bound(&self, size: Size) -> u64 {
         let extents = self.runs.shape().partitions.min(size.entries);
         let rows = size
@@ -211,14 +231,16 @@ impl Engine {
         (rows + size.key_bytes) / 8 * 9 + padding
     }
 
-    /// Returns the space for a few durable commits. Each writes redb's allocator state, and may write every partition.
+    /// Returns the space for a few durable commits. Each writes redb's allocator state, and may write every
+    /// partition.
     pub(crate) fn commit_reserve(&self) -> u64 {
         let shape = self.runs.shape();
         NEED_BYTES_FIXED
             + 3 * (self.state.bytes() / PAGE_BYTES / 2 + 8 * shape.parts + 256 * shape.partitions)
     }
 
-    /// Counts the entries that are in the log or on their way there, and that no memtable reflects yet.
+    /// Recomputes the size of the entries that are in the log or queued for it, but are not yet applied to a
+    /// memtable.
     fn count_unapplied(&self) {
         let queued = {
             let queue = lock(&self.log.queue);
@@ -226,7 +248,8 @@ impl Engine {
             queue.ring_bytes()
         };
         if self.space.free() / 4 > self.options.ring_bytes + 4 * self.options.memtable_bytes {
-            return self.space.unapplied.store(0, Ordering::Relaxed); // even a full ring would not matter
+            // Skip the count, because there is so much free space that even a full ring would not matter.
+            return self.space.unapplied.store(0, Ordering::Relaxed);
         }
         let index = lock(&self.log.index);
         let mut applied = std::collections::BTreeMap::new();
@@ -251,8 +274,8 @@ impl Engine {
         self.space.unapplied.store(queued + logged, Ordering::Relaxed);
     }
 
-    /// Returns the size of the memtables at which a checkpoint starts. It shrinks as the disk fills, because the estimate
-    /// for memtables is larger than what their flush takes.
+    /// Returns the size of the memtables at which a checkpoint starts. It shrinks as the disk fills, because
+    /// the estimate for memtables is larger than what their flush takes.
     pub(crate) fn memtable_limit(&self) -> u64 {
         let configured = self.options.memtable_bytes;
         match self.is_space_ample() {
@@ -263,9 +286,9 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if flushing memtables of this `size` is worth a try. The bound ignores compression and dropped
-    /// tombstones, and every batch checks the space again. If the bound does not fit, snapshots that are being sent are
-    /// aborted, because they may pin extents that merges have replaced.
+    /// Returns `true` if flushing memtables of this `size` is worth a try. The bound ignores compression and
+    /// dropped tombstones, and every batch checks the space again. If the bound does not fit, snapshots that
+    /// are being sent are aborted, because they may pin extents that merges have replaced.
     pub(crate) fn may_flush(&self, size: Size) -> bool {
         let (spare, bound) = (
             self.read_free_space().checked_sub(self.commit_reserve()),
@@ -279,7 +302,7 @@ impl Engine {
         may_fit
     }
 
-    /// Returns `true` if one step of a merge fits beside the next flush.
+    /// Returns `true` if there is disk space for one merge step in addition to the next flush.
     pub(crate) fn may_merge(&self) -> bool {
         self.available() >= self.needed_for_merge()
     }
@@ -291,7 +314,8 @@ impl Engine {
         self.flush_need() + self.commit_reserve() + step
     }
 
-    /// Returns how many bytes the next merge may write before it publishes. It leaves half of the spare room to clients.
+    /// Returns how many bytes the next merge may write before it publishes its output. Half of the spare disk
+    /// space is left for client writes.
     pub(crate) fn merge_budget(&self) -> u64 {
         let geometry = self.geometry();
         let spare = self.available().saturating_sub(self.needed());
@@ -305,7 +329,7 @@ impl Engine {
         if self.space.freed() == 0 {
             false
         } else if !self.is_space_ample() {
-            // Every checkpoint frees a little. Sweeping after each would leave no time for merges.
+            // Every checkpoint frees a few pages. Sweeping after each one would leave no time for merges.
             self.abort_overdue_snapshots();
             let has_merges = self.may_merge() && !self.space.is_settled.load(Ordering::Relaxed);
             !has_merges || self.space.freed() >= geometry.batch_bytes()
@@ -316,7 +340,8 @@ impl Engine {
         }
     }
 
-    /// Starts a checkpoint before its time, so that deletes free space. Called once a second while no checkpoint runs.
+    /// Starts an early checkpoint if that helps deletes to free disk space. Called once a second while no
+    /// checkpoint is running.
     pub(crate) fn hurry_checkpoint(&self) {
         // The rows of a replaced or removed replica are deleted only after a checkpoint.
         if self.available() < self.needed_beside_snapshot()
@@ -331,7 +356,8 @@ impl Engine {
                 .deletes_since
                 .is_some_and(|since| since.elapsed() >= DELETES_FLUSH_AFTER)
         } else {
-            // Two more checkpoints release the log, and remove truncated entries from the cold table.
+            // After the last write, two more checkpoints release the log and remove truncated entries from
+            // the cold table.
             hurry.settled = if size.bytes > 0 { 0 } else { hurry.settled + 1 };
             hurry.settled <= 2 || self.space.holds_tail.load(Ordering::Relaxed)
         };

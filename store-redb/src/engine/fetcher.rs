@@ -1,5 +1,7 @@
-//! Reads entries back that are no longer in memory, from the ring or the cold table, for peers that lag.
-//! On its own thread: a slow disk delays nobody else.
+//! Reads old log entries from disk for lagging peers.
+//!
+//! An entry that has been dropped from memory is either in the log ring or in the cold table. These reads run
+//! on their own thread, so a slow disk does not delay the workers or the log.
 
 use super::Engine;
 use crate::database::tables::{COLD, StorageFailure, cold_key, unseal};
@@ -12,7 +14,8 @@ use multiraft::{Completion, Entry, FetchRequest, GroupId, Index, Term};
 use redb::ReadTransaction;
 use std::sync::atomic::Ordering;
 
-/// Where the entries of a fetch lay when the index was asked, and what must not have changed since.
+/// The locations of the entries that a fetch must read, with the counters that show whether those locations
+/// are still valid after the read.
 struct FetchPlan {
     entries: Vec<(Index, Term, EntryLocation)>,
     releases: u64,
@@ -20,7 +23,7 @@ struct FetchPlan {
 }
 
 impl Engine {
-    /// Queues a fetch. Returns at once.
+    /// Queues a request to read old entries, without blocking.
     pub(crate) fn fetch(&self, worker: usize, request: FetchRequest) {
         let after = lock(&self.log.queue).submitted[worker];
         lock(&self.log.fetches).asked.push_back(PendingFetch {
@@ -31,7 +34,8 @@ impl Engine {
         self.log.fetch_work.notify_one();
     }
 
-    /// Answers the oldest fetch that can be answered. False: there is none.
+    /// Serves the oldest fetch whose worker's earlier batches have all been acknowledged. Returns `false` if
+    /// there is none.
     pub(crate) fn fetch_once(&self) -> bool {
         let Some(asked) = self.take_possible(&mut lock(&self.log.fetches)) else {
             return false;
@@ -71,7 +75,8 @@ impl Engine {
             if self.is_unchanged(request.group, &plan) {
                 return read.unwrap_or_else(|broken| self.broken("read the log", broken));
             }
-            // Truncated, replaced or moved while it was read: look again. Each round follows such a change.
+            // Retry, because the entries may have been truncated, replaced or moved during the read. The loop
+            // repeats only after such a change.
         }
     }
 
@@ -110,7 +115,7 @@ impl Engine {
             let entry = self.read_placed(request.group, *index, *placed, cold.as_deref())?;
             if entry.id.term != *term {
                 return Err(StorageFailure::Corrupt(format!(
-                    "entry {} where the index has term {term}",
+                    "entry {} was read, but the log index expects term {term}",
                     entry.id
                 )));
             }
@@ -138,13 +143,13 @@ impl Engine {
             let key = cold_key(group, index);
             let row = table
                 .get(&key)?
-                .ok_or_else(|| StorageFailure::Corrupt("a cold entry is missing".into()))?;
+                .ok_or_else(|| StorageFailure::Corrupt("an entry is missing from the cold table".into()))?;
             return Ok(read_entry(group, index, unseal(&key, row.value())?)?);
         }
         Ok(read_entry(group, index, &self.read_ring_bytes(placed)?)?)
     }
 
-    /// An entry's bytes as they stand in the ring.
+    /// Reads the encoded bytes of an entry from the ring, without verifying them.
     pub(crate) fn read_ring_bytes(&self, placed: EntryLocation) -> Result<Vec<u8>, StorageFailure> {
         let mut bytes = vec![0; placed.length()];
         self.log
@@ -154,7 +159,7 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// The fetcher's thread.
+    /// Runs the fetch thread until the store stops.
     pub(crate) fn fetch_until_stopped(&self) {
         loop {
             while self.fetch_once() {}

@@ -1,5 +1,5 @@
-//! Writes rows from memory as extents: the frozen memtables of a checkpoint, and the rows of snapshots that arrive. The
-//! caller publishes the extents.
+//! Writes rows from memory as extents: the frozen memtables of a checkpoint, and the rows of snapshots that
+//! arrive. The caller publishes the extents.
 
 use super::Engine;
 use super::transaction::WriteError;
@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The garbage that writes cause is estimated from one key in this many. Tombstones are all looked up.
+/// The sampling interval for estimating how much garbage the writes of a flush create: one key in this many
+/// is looked up. Every tombstone is looked up.
 const SAMPLE_ONE_IN: u64 = 8;
-/// The bytes that a tombstone takes beside its user key, roughly.
+/// The approximate size of a tombstone in bytes, without its user key.
 const TOMBSTONE_BYTES: usize = 6;
 
-/// A row in memory. `None` is a tombstone.
+/// A row in memory: its slot, user key and value. A value of `None` is a tombstone.
 type Row<'a> = (Slot, &'a [u8], Option<&'a [u8]>);
 
 impl Engine {
@@ -38,13 +39,14 @@ impl Engine {
         Ok(extents)
     }
 
-    /// Writes pieces of snapshots, if `keep_free` bytes of the disk stay free.
+    /// Writes pieces of incoming snapshots as extents. Fails if less than `keep_free` bytes of the disk would
+    /// stay free.
     pub(crate) fn write_staged(
         &self,
         pieces: &[StagedRows],
         keep_free: u64,
     ) -> Result<Vec<NewExtent>, WriteError> {
-        // Of equal keys, the last one counts.
+        // If a key occurs more than once, the last value wins.
         let mut sorted = BTreeMap::new();
         for piece in pieces {
             sorted.extend(
@@ -64,8 +66,9 @@ impl Engine {
 
     /// Writes rows that are in key order. Returns their extents, and the number of bytes that were written.
     ///
-    /// If an extent held rows of two snapshots, it would overlap the next pieces of both, and each commit would add a run.
-    /// `separates_slots` prevents that. A checkpoint may hold thousands of slots, so it does not use it.
+    /// If an extent held rows of two snapshots, it would overlap the next pieces of both, and each commit
+    /// would add a run. `separates_slots` prevents that. A checkpoint may hold thousands of slots, so it does
+    /// not use it.
     fn write_rows<'a>(
         &self,
         rows: impl IntoIterator<Item = Row<'a>>,
@@ -89,7 +92,9 @@ impl Engine {
             if value.is_none() {
                 let hidden = self.runs.hidden_by(&partition.runs, &key, hash)?;
                 if !hidden.may_exist && version.legacy_of(&key).is_none() {
-                    continue; // so a short queue leaves nothing on the disk
+                    // Drop a tombstone that hides no stored row, so that short-lived keys, such as those of a
+                    // short queue, leave nothing on the disk.
+                    continue;
                 }
                 garbage = hidden.bytes.max(0) + (user_key.len() + TOMBSTONE_BYTES) as i64;
             } else if hash.is_multiple_of(SAMPLE_ONE_IN) {

@@ -8,7 +8,8 @@ use multiraft::{Birth, LogBatch};
 use std::sync::Arc;
 
 impl Engine {
-    /// What a batch does to its groups' existence, in order; its tombstones come after its writes.
+    /// Returns the log events for the replica creations and snapshot installs of a batch, in order.
+    /// Tombstones are not included, because they are logged after the batch's writes.
     pub(crate) fn events(&self, worker: usize, batch: &LogBatch) -> Vec<Event> {
         self.check_settled(batch);
         let births = batch.births.iter().map(|birth| {
@@ -27,10 +28,11 @@ impl Engine {
         births.chain(installs).collect()
     }
 
-    /// A group that a child needs is neither replaced nor removed; the children of this batch count.
+    /// Asserts that the batch does not replace or remove a group whose split child still depends on replaying
+    /// that group's log (L7). Children that this batch creates are included.
     fn check_settled(&self, batch: &LogBatch) {
         if batch.births.is_empty() && batch.installs.is_empty() && batch.tombstones.is_empty() {
-            return; // the usual batch: not even a look at the index
+            return; // Most batches return here, without locking the index.
         }
         let mut index = lock(&self.log.index);
         for birth in &batch.births {
@@ -41,11 +43,15 @@ impl Engine {
         let installed = batch.installs.iter().map(|install| install.group);
         let removed = batch.tombstones.iter().map(|tombstone| tombstone.group);
         for group in installed.chain(removed) {
-            assert!(index.is_settled(group), "a child of {group} needs its replay");
+            assert!(
+                index.is_settled(group),
+                "cannot replace or remove {group}: a child of its split still needs its replay"
+            );
         }
     }
 
-    /// Where a new replica's data will live. A split has said so already.
+    /// Returns the storage location for a new replica's keys. The child of a split already has one, from
+    /// `WorkerState::split`. Any other replica gets a new slot.
     fn place_newborn(&self, worker: usize, birth: &Birth) -> Arc<Places> {
         let mut memory = self.memory(worker);
         if birth.split.is_some() {

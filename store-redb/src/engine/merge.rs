@@ -1,8 +1,8 @@
-//! Carries out one merge: reads the chosen runs of a partition, writes the rows that are still needed as one run, and
-//! publishes it in their place. A merge that also reads the tables of format 2 converts them.
+//! Carries out one merge: reads the chosen runs of a partition, writes the rows that are still needed as one
+//! run, and publishes it in their place. A merge that also reads the tables of format 2 converts them.
 //!
-//! A merge has a budget of bytes. If it runs out, the partition is split at that key, and the rest is a later merge. So a
-//! merge needs no more disk space than its budget, and a crash loses only one step.
+//! A merge has a budget of bytes. If it runs out, the partition is split at that key, and the rest is a later
+//! merge. So a merge needs no more disk space than its budget, and a crash loses only one step.
 
 use super::Engine;
 use super::transaction::WriteError;
@@ -13,14 +13,15 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A conversion deletes the rows of a step in one transaction, so it reads no more than this many steps' bytes.
+/// The most input that one merge converts from format 2, as a number of merge steps. It is limited because
+/// the converted rows are deleted in one transaction.
 const CONVERSION_STEPS: u64 = 2;
 
 impl Engine {
     /// Merges the runs of `version` that `choice` names.
     pub(crate) fn merge(&self, version: Arc<Version>, choice: Choice) -> Result<(), WriteError> {
         let (output, end) = self.write_merged(&version, &choice)?;
-        drop(version); // it would pin the extents that this merge and others retire
+        drop(version); // Holding the version would pin the extents that this merge and others retire.
         let mut converted = 0;
         self.writer().publish(
             |next| {
@@ -35,13 +36,13 @@ impl Engine {
             let inputs = choice.inputs().iter().flat_map(|run| &run.parts);
             lock(&self.runs.ledger.trash).extend(inputs.map(|part| (part.extent.object.id, 0)));
         }
-        // The pages of format 2 were about half full.
+        // The pages of format 2 were about half full, so each converted byte frees two.
         self.space.note_freed(2 * converted);
         self.counters.merges.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Writes the output. Returns it, and the key before which the merge is complete.
+    /// Writes the merged run. Returns its extents, and the key before which the merge is complete.
     fn write_merged(
         &self,
         version: &Version,
@@ -80,7 +81,7 @@ impl Engine {
                 if self.is_stopping() {
                     return Err(WriteError::Stopping);
                 }
-                self.stage_once(); // a snapshot must not wait for a whole merge
+                self.stage_once(); // An incoming snapshot must not wait for the whole merge.
             }
         }
         writer.end_extent();
@@ -92,7 +93,8 @@ impl Engine {
         Ok((output, end))
     }
 
-    /// Returns `true` if a row that the merge does not read may have this key.
+    /// Returns `true` if the tombstone for `key` must be kept, because it may hide a row that this merge does
+    /// not read.
     fn needs_tombstone(&self, version: &Version, choice: &Choice, key: &[u8]) -> Result<bool, WriteError> {
         if !choice.converts && version.legacy_of(key).is_some() {
             return Ok(true);

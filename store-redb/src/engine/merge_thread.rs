@@ -1,8 +1,11 @@
-//! The merge thread. It takes one step at a time, the most urgent first: it stages snapshots, deletes dropped objects,
-//! removes rows that no group maps, returns free pages to the file system, and splits, joins and merges partitions.
+//! Schedules the background work of the merge thread.
 //!
-//! This thread alone narrows parts and changes the borders of partitions, so those stay as they are while it merges.
-//! Checkpoints only add parts.
+//! The thread takes one step at a time, the most urgent first. It stages incoming snapshots, deletes dropped
+//! objects, removes rows that belong to no group, returns free pages to the file system, and splits, joins
+//! and merges partitions.
+//!
+//! Only this thread narrows parts and changes the boundaries of partitions, so neither changes during a
+//! merge. Checkpoints only add parts.
 
 use super::Engine;
 use super::transaction::{Publication, WriteError};
@@ -17,25 +20,29 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
-/// Merges that scans request take at most one part in this many of the thread's time.
+/// The limit for merges that scans request: they take at most `1 / SCAN_MERGE_SHARE` of the merge thread's
+/// time.
 const SCAN_MERGE_SHARE: u32 = 4;
 
 impl Engine {
-    /// Tells the merge thread to look for work.
+    /// Wakes the merge thread, so that it checks for work.
     pub(crate) fn wake_upkeep(&self) {
         lock(&self.merge_work).is_woken = true;
         self.merge_wake.notify_one();
     }
 
-    /// Requests a full merge of the partition that contains `key`, because a scan passed many dead rows there.
+    /// Requests a full merge of the partition that contains `key`, because a scan passed many dead rows
+    /// there.
     pub(crate) fn report_litter(&self, key: Bytes) {
         lock(&self.merge_work).littered = Some(key);
         self.wake_upkeep();
     }
 
-    /// Takes one step. Returns `false` if there is nothing to do, or no disk space to do it.
+    /// Runs one step of background work. Returns `false` if there is nothing to do, or no disk space to do
+    /// it.
     pub(crate) fn tidy_once(&self, is_idle: bool) -> bool {
-        // Both get a turn, so that a stream of snapshots cannot starve the rest.
+        // Run both staging and the other work in each step, so that a stream of snapshots cannot starve
+        // merges.
         let has_staged = self.stage_once();
         let result = self.tidy(is_idle);
         self.space
@@ -89,11 +96,12 @@ impl Engine {
     fn take_littered(&self, version: &Version) -> Option<Choice> {
         let mut upkeep = lock(&self.merge_work);
         let is_paused = upkeep.littered_pause.is_some_and(|until| Instant::now() < until);
-        // Without threads, no decision may depend on the time.
+        // Ignore the pause if the store has no threads, because its decisions must then be deterministic.
         let key = upkeep
             .littered
             .take_if(|_| !is_paused || !self.has_threads.load(Ordering::Relaxed))?;
-        // Tombstones over rows of format 2 would be kept.
+        // Skip keys that are not yet converted from format 2, because the merge would have to keep their
+        // tombstones.
         let partition = version.partition_of(&key);
         (partition.runs.len() > 1 && version.legacy_of(&key).is_none()).then(|| Choice::full(partition))
     }
@@ -121,7 +129,7 @@ impl Engine {
         Ok(true)
     }
 
-    /// Returns `true` if rows may be left that no group maps.
+    /// Returns `true` if stored rows may remain that belong to no group.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn has_unmapped_rows(&self) -> bool {
         let mut ranges = lock(&self.merge_work).unmapped.clone();
@@ -137,7 +145,7 @@ impl Engine {
         Ok(Cursor::new(version, range.clone(), Direction::Forward, Access::Blocking).advance(&self.runs)?)
     }
 
-    /// Removes the rows that no group maps (rule L8). Returns `false` if there are none.
+    /// Removes the rows that belong to no group (rule L8). Returns `false` if there are none.
     fn remove_unmapped(&self) -> Result<bool, WriteError> {
         let dead = std::mem::take(&mut lock(&self.log.index).lifecycle.dead);
         let mut version = Version::clone(&self.runs.view()?.version);
@@ -157,7 +165,7 @@ impl Engine {
         let mut occupied = Vec::new();
         for range in ranges {
             if self.is_stopping() {
-                return Err(WriteError::Stopping); // the next start finds them again
+                return Err(WriteError::Stopping); // The next start finds the remaining ranges again.
             } else if self.has_rows(&version, &range)? {
                 occupied.push(range);
             }
@@ -184,7 +192,7 @@ impl Engine {
                 quiet_since = Instant::now();
             }
             if reviewed.elapsed() >= IDLE_AFTER {
-                // Under a steady load, too, free pages are returned from time to time.
+                // Request a sweep periodically, so that free pages are also returned under a steady load.
                 self.space.wants_sweep.store(true, Ordering::Relaxed);
                 reviewed = Instant::now();
             }

@@ -64,47 +64,50 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
 
-/// The shared parts of an open store. Completions are delivered without any lock held.
+/// The parts of an open store that all threads share.
 ///
-/// Locks are taken in this order:
+/// A thread that holds several locks takes them in this order:
 ///
-/// 1. `scrub`, `state_writer` and `snapshots.readers`
-/// 2. the locks in `runs` and `read_holds`, then `database`
-/// 3. `checkpoints.cuts` and `snapshots.stagings`
-/// 4. the locks in `log`, in the order of its fields
-/// 5. the memtables of one worker, and never those of two workers at once
-/// 6. `merge_work`, `loads`, `remembered` and the locks in `space`
+/// 1. one of `scrub`, `state_writer`, `snapshots.readers`, `checkpoints.cuts` and `space.reported`
+/// 2. the locks in `log`, in the order of its fields
+/// 3. the memtables of one worker, and never those of two workers at once
+/// 4. `database`
+/// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, and the locks in `runs` and
+///    `read_holds`
+///
+/// The log thread holds `log.writing` while it delivers completions. No other lock is held during a delivery.
 pub(crate) struct Engine {
     pub(crate) guard: Arc<Guard>,
     pub(crate) log: Log,
     pub(crate) state: Arc<StateFile>,
     pub(crate) options: Options,
     pub(crate) incarnation: u64,
-    /// Held while a slice is scrubbed.
+    /// The scrubber's progress. The lock is held while a slice is scrubbed.
     pub(crate) scrub: Mutex<Scrub>,
-    /// The store stops.
+    /// Wakes the scrubber when the store stops.
     pub(crate) scrub_wake: Condvar,
     /// Held during a transaction that writes to the state file.
     pub(crate) state_writer: Mutex<()>,
     pub(crate) runs: Runs,
     pub(crate) read_holds: ReadHolds,
-    /// `None` once closed.
+    /// The redb database, or `None` once the store is closed.
     pub(crate) database: RwLock<Option<Database>>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) snapshots: Snapshots,
     memtables: Memtables,
     pub(crate) merge_work: Mutex<MergeWork>,
-    /// The merge thread may have work, or the store stops.
+    /// Signalled when the merge thread may have work, or the store stops.
     pub(crate) merge_wake: Condvar,
     pub(crate) loads: Mutex<Loads>,
-    /// Another thread of the pool is wanted, or the store stops.
+    /// Signalled when the read pool needs another thread, or the store stops.
     pub(crate) load_work: Condvar,
     /// The identity row, as last committed.
     pub(crate) remembered: Mutex<IdentityRow>,
     pub(crate) stopping: AtomicBool,
-    /// The store stops, and waits for no checkpoint that takes long.
+    /// Set during a fast shutdown (`Store::close_soon`), which does not wait for a long checkpoint.
     pub(crate) is_hurried: AtomicBool,
-    /// False: whoever waits for something takes the steps that bring it.
+    /// Whether the background threads run. If not, a caller that waits for background work runs the steps
+    /// itself.
     pub(crate) has_threads: AtomicBool,
     pub(crate) sinks: OnceLock<Vec<Arc<dyn CompletionSink>>>,
     slots: AtomicU32,
@@ -112,7 +115,7 @@ pub(crate) struct Engine {
     pub(crate) space: SpaceLedger,
 }
 
-/// What recovery hands to a new engine.
+/// The recovered parts from which an `Engine` is constructed.
 pub(crate) struct Parts {
     pub(crate) guard: Arc<Guard>,
     pub(crate) log: LogFile,
@@ -164,13 +167,15 @@ impl Engine {
         }
     }
 
-    /// One worker's memtables.
+    /// Locks and returns the memtables of one worker.
     pub(crate) fn memory(&self, worker: usize) -> MutexGuard<'_, WorkerMemtables> {
         lock(&self.memtables.workers[worker])
     }
 
-    /// Delivers a completion. Nothing completes before the sinks are known, nor after a change of the disk failed: who made
-    /// it may not have been told, see `disk/guard.rs`.
+    /// Delivers a completion to a worker. The sinks must have been set.
+    ///
+    /// Exits the process instead if any earlier write to the disk failed, because the code that made that
+    /// write may not have seen the error (see `disk/guard.rs`).
     pub(crate) fn complete(&self, worker: usize, completion: Completion) {
         if let Err(error) = self.guard.check() {
             self.write_failed("write to the store", &error);
@@ -182,7 +187,7 @@ impl Engine {
         sinks[worker].complete(completion);
     }
 
-    /// A slot that no group ever had.
+    /// Returns a slot (a key prefix) that has never been used.
     pub(crate) fn new_slot(&self) -> Slot {
         Slot {
             incarnation: self.incarnation,
@@ -203,24 +208,24 @@ impl Engine {
         self.memtables.frozen.subtract(size);
     }
 
-    /// What active memtables hold.
+    /// Returns the total size of the active memtables.
     pub(crate) fn active_size(&self) -> Size {
         self.memtables.active.get()
     }
 
-    /// Bytes in active memtables.
+    /// Returns the number of bytes in the active memtables.
     pub(crate) fn active_bytes(&self) -> u64 {
         self.memtables.active.get().bytes
     }
 
-    /// What all memtables hold.
+    /// Returns the total size of the active and the frozen memtables.
     pub(crate) fn memtable_size(&self) -> Size {
         let mut size = self.memtables.active.get();
         size += self.memtables.frozen.get();
         size
     }
 
-    /// Bytes in all memtables.
+    /// Returns the number of bytes in the active and the frozen memtables.
     pub(crate) fn memtable_bytes(&self) -> u64 {
         self.memtable_size().bytes
     }
@@ -229,7 +234,8 @@ impl Engine {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// Tells every thread to end. Each condition is signalled under its lock, so no thread can miss it.
+    /// Signals all background threads to exit. Each condition's lock is taken before it is notified, so no
+    /// thread can miss the signal.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
         drop(lock(&self.scrub));
@@ -244,7 +250,8 @@ impl Engine {
         self.load_work.notify_all();
     }
 
-    /// The guard's thread: ends the process when a change of the disk failed and nobody else says so, or when a call hangs.
+    /// Runs the watchdog thread. It exits the process if a disk call hangs, or if a write failed and no other
+    /// thread has reported the failure.
     pub(crate) fn guard_until_closed(&self) {
         let step = self.options.hang_time / u32::try_from(HANG_STEPS).expect("a handful");
         while let Some(found) = self.guard.watch(step) {
@@ -254,16 +261,20 @@ impl Engine {
         }
     }
 
-    /// A write, fsync or commit failed: what reached the disk is unknown.
+    /// Exits the process after a write, an fsync or a commit failed. The contents of the disk are unknown
+    /// then.
     pub(crate) fn write_failed(&self, action: &str, error: &dyn fmt::Display) -> ! {
-        let message =
-            format!("cannot {action}: {error}; what reached the disk is unknown, so this node stops");
+        let message = format!(
+            "cannot {action}: {error}; this node is shutting down because it cannot know which \
+             writes reached the disk"
+        );
         (self.options.fatal)(ExitReason::WriteFailed, message)
     }
 
-    /// Something stored is not what was written.
+    /// Exits the process because stored data is corrupt. `what` describes the damage.
     pub(crate) fn corrupt(&self, action: &str, what: &str) -> ! {
-        // Once a change of the disk failed, all reads are refused: that says nothing about what is stored.
+        // After a failed write, the guard rejects all reads. Such a read error does not mean that the stored
+        // data is corrupt, so report the failed write.
         if let Err(error) = self.guard.check() {
             self.write_failed(action, &error);
         }
@@ -274,7 +285,7 @@ impl Engine {
         (self.options.fatal)(ExitReason::Corrupt, message)
     }
 
-    /// Either of the two.
+    /// Exits the process with the reason that matches `broken`: corruption or an I/O failure.
     pub(crate) fn broken(&self, action: &str, broken: StorageFailure) -> ! {
         match broken {
             StorageFailure::Corrupt(what) => self.corrupt(action, &what),

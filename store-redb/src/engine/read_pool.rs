@@ -1,8 +1,10 @@
-//! Loads: reads that a pool of threads makes for a worker, so that the worker never waits for the disk. A load only fills
-//! the cache, and the worker then repeats its read. No result depends on the pool.
+//! Runs disk reads for the workers on a pool of threads, so that a worker never waits for the disk.
 //!
-//! The number of threads at work follows the time that a load takes. Pages that the system has cached cost only CPU, and
-//! more threads would take it from the workers. A slow disk needs many reads in flight.
+//! Such a read is called a *load*. A load only fills the cache, and the worker then repeats its read. No
+//! result depends on the pool.
+//!
+//! The number of active threads follows the average duration of a load. Pages that the system has cached cost
+//! only CPU time, which more threads would take from the workers. A slow disk needs many reads in flight.
 
 use super::Engine;
 use crate::database::file::READS_SCATTERED;
@@ -16,7 +18,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
-/// The average gives a new measurement a weight of one in this many.
+/// The smoothing factor for the average duration of a load. A new measurement has a weight of
+/// `1 / AVERAGE_OVER`.
 const AVERAGE_OVER: u32 = 16;
 
 impl Engine {
@@ -39,7 +42,8 @@ impl Engine {
         }
     }
 
-    /// See [`WorkerState::loaded`](crate::WorkerState::loaded).
+    /// Returns the newest load that has completed together with all older ones, and records that `worker` has
+    /// seen it. See [`WorkerState::loaded`](crate::WorkerState::loaded).
     pub(crate) fn loaded(&self, worker: usize) -> LoadId {
         let mut loads = lock(&self.loads);
         let ended = loads.ended();
@@ -57,7 +61,7 @@ impl Engine {
         self.wake_loader(loads);
         let began = Instant::now();
         READS_SCATTERED.set(matches!(load, Load::Key { .. }));
-        // The worker repeats the read, and reports any damage then.
+        // Ignore errors, because the worker repeats the read and reports any damage then.
         let _ = self.load(load);
         READS_SCATTERED.set(false);
         self.counters.loads.fetch_add(1, Ordering::Relaxed);
@@ -117,7 +121,9 @@ impl Engine {
                         self.work_off_loads();
                     }
                 });
-                drop(started); // fewer threads only make a slow disk slower
+                // Ignore a failure to start a thread. With fewer threads, reads from a slow disk only take
+                // longer.
+                drop(started);
             }
             self.work_off_loads();
             while self.wait_for_load() {
@@ -126,7 +132,7 @@ impl Engine {
         });
     }
 
-    /// Sleeps until this thread is wanted. Returns `false` if the store stops.
+    /// Sleeps until the pool needs this thread. Returns `false` if the store is stopping.
     fn wait_for_load(&self) -> bool {
         let is_idle = |loads: &mut Loads| loads.wakeups == 0 && !self.is_stopping();
         let mut loads = self

@@ -1,5 +1,7 @@
-//! The scrubber thread. It verifies one slice at a time with the readers in `scrub.rs`, and reports the
-//! results.
+//! Runs the scrubber, which detects corruption in the background.
+//!
+//! A *pass* verifies the log's headers, the tables of the state file and the live log records. The thread
+//! verifies one small *slice* at a time with the readers in `scrub.rs`, and reports the results.
 
 use super::Engine;
 use crate::database::pages::{Commit, Tree};
@@ -18,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 impl Engine {
-    /// Scrubs a slice of about `bytes_max` bytes; begins a pass when none is under way.
+    /// Verifies the next slice of about `bytes_max` bytes. Starts a new pass if none is in progress.
     pub(crate) fn scrub_once(&self, bytes_max: u64) -> Slice {
         let mut scrub = lock(&self.scrub);
         let began = *scrub.began.get_or_insert_with(Instant::now);
@@ -71,7 +73,7 @@ impl Engine {
         }
     }
 
-    /// True: the pass is done.
+    /// Continues the current stage of the scrub pass. Returns `true` if the whole pass is complete.
     fn scrub_stage(&self, stage: &mut Stage, budget: &mut Budget) -> Result<bool, Fault> {
         match stage {
             Stage::Headers => {
@@ -101,7 +103,7 @@ impl Engine {
             [] => return Ok(()),
             [slot] => {
                 if let Err(error) = self.log.file.repair_slot(slot) {
-                    self.write_failed("write a header again", &error);
+                    self.write_failed("repair a header of the log", &error);
                 }
             }
             _ => return Err(Damage("both headers of the log are unreadable".into())),
@@ -111,7 +113,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Goes on in the tables of one of redb's two tables of tables. True: all of them are done.
+    /// Continues to verify the store's tables or redb's system tables, as selected by `which`. Returns `true`
+    /// once all of them are verified.
     fn scrub_tables(
         &self,
         tables: &mut Tables,
@@ -121,13 +124,15 @@ impl Engine {
     ) -> Result<bool, Fault> {
         let head = self.state.head();
         let Some(bytes) = &head.bytes else {
-            return Ok(false); // it is being written
+            return Ok(false); // redb is writing its header, so try again in the next slice.
         };
         let mut read = || -> Result<bool, Fault> {
             let mut stored = [0; crate::database::pages::HEADER_BYTES];
             self.state.read_stored(0, &mut stored)?;
             if stored != *bytes {
-                return Err(Damage("redb's header is not what was written".into()));
+                return Err(Damage(
+                    "redb's header on disk differs from the one that was written".into(),
+                ));
             }
             let commit = Commit::decode(bytes)?;
             let reader = Reader {
@@ -138,7 +143,8 @@ impl Engine {
             reader.go_on(which(&commit), tables, budget, row)
         };
         match read() {
-            // Pages of the commit that was read may have been overwritten.
+            // A newer commit may have overwritten the pages that were being read, so this is not damage.
+            // Retry.
             Err(_) if self.state.head().changes != head.changes => {
                 budget.see("again", || 0..0);
                 Ok(false)
@@ -147,7 +153,8 @@ impl Engine {
         }
     }
 
-    /// True: the log is done.
+    /// Verifies log records from `at` until the budget is spent. Returns `true` once all records before
+    /// number `until` are verified.
     fn scrub_log(&self, at: &mut Position, until: u64, budget: &mut Budget) -> Result<bool, Fault> {
         while !budget.is_spent() {
             let tail = lock(&self.log.ring).tail();
@@ -159,7 +166,7 @@ impl Engine {
             }
             match self.scrub_record(*at, budget) {
                 Ok(next) => *at = next,
-                // Room was given back, and may have been used again.
+                // The tail has passed this record, so its space may have been reused. This is not damage.
                 Err(_) if lock(&self.log.ring).tail().sequence > at.sequence => budget.see("again", || 0..0),
                 Err(damage) => return Err(damage),
             }
@@ -167,7 +174,7 @@ impl Engine {
         Ok(false)
     }
 
-    /// Verifies a record that is durable; returns where the next one is.
+    /// Verifies the durable record at `at`, and returns the position of the next one.
     fn scrub_record(&self, at: Position, budget: &mut Budget) -> Result<Position, Fault> {
         let ready = lock(&self.log.ring).ring.ready();
         for offset in [at.offset, 0] {
@@ -190,7 +197,7 @@ impl Engine {
                 sequence: at.sequence + 1,
             });
         }
-        Err(Damage(format!("log record {} is not there", at.sequence)))
+        Err(Damage(format!("log record {} is missing", at.sequence)))
     }
 
     fn scrub_payload(
@@ -207,7 +214,8 @@ impl Engine {
             budget.read += rest.len() as u64;
         }
         budget.see("log record", || {
-            let start = crate::limits::LOG_RING_AT + offset; // as the tests' disk has it
+            // Report the offset as it is on the tests' disk, which holds both files.
+            let start = crate::limits::LOG_RING_AT + offset;
             start..start + record.len() as u64
         });
         match header.matches(&record[HEADER_BYTES..], self.log.salt) {
@@ -219,7 +227,7 @@ impl Engine {
         }
     }
 
-    /// The scrubber's thread.
+    /// Runs the scrubber thread until the store stops. Returns at once if scrubbing is disabled.
     pub(crate) fn scrub_until_stopped(&self) {
         let (rate, interval) = (self.options.scrub_rate, self.options.scrub_interval);
         if rate == 0 {
@@ -248,7 +256,7 @@ impl Engine {
         }
     }
 
-    /// Ends early when the store stops.
+    /// Sleeps for `time`, or until the store stops.
     fn rest_from_scrubbing(&self, time: Duration) {
         let waited = self
             .scrub_wake

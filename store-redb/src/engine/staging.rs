@@ -11,22 +11,23 @@ use crate::state::stagings::StagedRows;
 use multiraft::{GroupId, StagingId};
 use std::sync::Arc;
 
-/// A snapshot of this size may replace any state that has stored rows, because even an empty range has a few rows.
+/// The size up to which a snapshot counts as no larger than the stored state that it replaces. Even an empty
+/// range has a few rows.
 const REPLACED_BYTES_MIN: u64 = 1024;
 
 impl Engine {
-    /// The slot of a complete snapshot.
+    /// Removes a completely staged snapshot from the open stagings, and returns the slot that holds its rows.
     pub(crate) fn take_staged(&self, staging: StagingId) -> Slot {
         lock(&self.snapshots.stagings).take(staging)
     }
 
-    /// Writes and publishes the pieces that wait. Returns `false` if there are none.
+    /// Writes and publishes the queued pieces of incoming snapshots. Returns `false` if there are none.
     pub(crate) fn stage_once(&self) -> bool {
         let pieces = lock(&self.snapshots.stagings).take_waiting();
         if pieces.is_empty() {
             return false;
         }
-        self.snapshots.staged.notify_all(); // there is room for more
+        self.snapshots.staged.notify_all(); // The queue is empty, so blocked receivers can add more pieces.
         let stored = self.write_within_space(&pieces).and_then(|extents| {
             Ok(self
                 .writer()
@@ -40,7 +41,8 @@ impl Engine {
         true
     }
 
-    /// Writes pieces of snapshots, unless they take disk space that they must leave free.
+    /// Writes pieces of snapshots as extents. Fails with `NoSpace` if they would use disk space that must
+    /// stay free.
     fn write_within_space(&self, pieces: &[StagedRows]) -> Result<Vec<NewExtent>, WriteError> {
         let sizes = lock(&self.snapshots.stagings).add_written(pieces, &[]);
         let may_use_reserve = self.are_replacements(&sizes)?;
@@ -57,7 +59,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if each snapshot, given by its group and its size, is no larger than the stored state of that group.
+    /// Returns `true` if each snapshot, given by its group and its size, is no larger than the stored state
+    /// of that group.
     fn are_replacements(&self, snapshots: &[(Option<GroupId>, u64)]) -> Result<bool, StorageFailure> {
         let version = Arc::clone(&self.runs.view()?.version);
         for (group, size) in snapshots {
@@ -74,7 +77,8 @@ impl Engine {
         Ok(true)
     }
 
-    /// What was staged goes; a transaction that is being written may still bring rows of it, deletion comes later.
+    /// Abandons an incoming snapshot, and schedules the deletion of its rows. A transaction in progress may
+    /// still add rows to its slot, but the deletion runs after that.
     pub(crate) fn abandon(&self, staging: StagingId) {
         let slot = lock(&self.snapshots.stagings).abandon(staging);
         let span = Span::whole();

@@ -15,7 +15,7 @@ pub struct RunStats {
     pub garbage_bytes: u64,
     /// The number of partitions.
     pub partitions: u64,
-    /// The largest number of runs in one partition. A lookup asks a filter in each of them.
+    /// The largest number of runs in one partition. A lookup checks one Bloom filter per run.
     pub runs_max: u64,
     /// The size of the runs that are due to be merged.
     pub merge_backlog_bytes: u64,
@@ -35,17 +35,19 @@ pub struct RunStats {
     pub sweeps: u64,
     /// The bytes that sweeps returned to the file system.
     pub swept_bytes: u64,
-    /// The reads of a block or a large value that the cache served. A read that is repeated after a load counts, too.
+    /// The reads of a block or a large value that the cache served. A read that is repeated after a load
+    /// counts, too.
     pub cache_hits: u64,
     /// The reads that went to the state file.
     pub cache_misses: u64,
-    /// The reads that the pool of threads made for workers.
+    /// The number of reads that the read pool made for the workers.
     pub loads: u64,
-    /// The time for which the log was held back, because flushes or merges were behind.
+    /// The total time for which log writes were paused, because flushes or merges were behind.
     pub throttled: Duration,
-    /// Whether rows of an older format are left.
+    /// Whether some rows are still stored in an older format.
     pub is_converting: bool,
-    /// False once the file system has refused to punch a hole. The state file then never shrinks.
+    /// Whether the store can return free space to the file system. It becomes `false` once the file system
+    /// has refused to punch a hole, and the state file then never shrinks.
     pub can_return_space: bool,
 }
 

@@ -1,13 +1,15 @@
-//! Returns the free pages of the state file to the file system, by punching holes. redb shortens its file only if the
-//! end is free, which rewriting the data does not achieve.
+//! Returns the free pages of the state file to the file system, by punching holes. redb shortens its file
+//! only if the end is free, which rewriting the data does not achieve.
 //!
 //! A page is punched only if nothing can read it any more. The sweep establishes that in four steps:
 //!
 //! 1. It starts to record which pages redb writes, and then makes a durable commit.
 //! 2. It checks that no read transaction is older than that commit.
-//! 3. It collects the pages that the commit can reach. A read transaction keeps redb from reusing them meanwhile. redb
-//!    reuses the pages of its own tables regardless, so those are collected before any other writer may run.
-//! 4. It punches all other pages, except those written since step 1. Any later commit reaches only pages of these two sets.
+//! 3. It collects the pages that the commit can reach. A read transaction keeps redb from reusing them
+//!    meanwhile. redb reuses the pages of its own tables regardless, so those are collected before any other
+//!    writer may run.
+//! 4. It punches all other pages, except those written since step 1. Any later commit reaches only pages of
+//!    these two sets.
 
 use super::Engine;
 use super::transaction::WriteError;
@@ -18,9 +20,9 @@ use crate::seeded::{self, RunBug};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The longest range that one call punches. redb's writes wait meanwhile.
+/// The largest range that one call punches. It is limited because redb's writes wait for the call.
 const PUNCH_BYTES_MAX: u64 = 16 << 20;
-/// Read transactions that are older than the sweep's commit get this many pauses to end.
+/// The number of pauses for which the sweep waits for read transactions that are older than its commit.
 const READER_PAUSES: u32 = 20;
 const READER_PAUSE: Duration = Duration::from_millis(5);
 
@@ -95,7 +97,7 @@ impl Engine {
             if !self.read_holds.is_any_old() {
                 break;
             }
-            std::thread::sleep(READER_PAUSE); // pace: readers do not signal their end, to keep reads cheap
+            std::thread::sleep(READER_PAUSE); // pace: to keep reads cheap, readers do not signal their end
         }
         !self.read_holds.is_any_old()
     }

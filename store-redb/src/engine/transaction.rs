@@ -1,8 +1,10 @@
-//! Transactions on the state file. The checkpoint thread and the merge thread both write, one transaction at a time.
+//! Runs transactions on the state file.
 //!
-//! * A **batch** writes or deletes objects that no durable version names. It need not be durable.
-//! * A **publication** is durable. It makes a new version, and everything written before it, the state that readers see
-//!   and that a restart finds.
+//! The checkpoint thread and the merge thread both write, one transaction at a time. There are two kinds:
+//!
+//! * A **batch** writes or deletes objects that no durable version refers to. It need not be durable.
+//! * A **publication** is durable. It commits a new version of the sorted runs, together with everything
+//!   written before it. Readers see that version, and a restart finds it.
 
 use super::Engine;
 use crate::database::file::COMMITS;
@@ -17,7 +19,7 @@ use crate::state::memtable::WorkerMemtables;
 use redb::{Durability, WriteTransaction};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-/// The reason why a flush, a merge or a snapshot was given up. The objects that it wrote are dropped.
+/// The reason why a flush, a merge or a snapshot was abandoned. The objects that it wrote are dropped.
 #[derive(Debug)]
 pub(crate) enum WriteError {
     NoSpace,
@@ -43,13 +45,13 @@ impl From<Malformed> for WriteError {
     }
 }
 
-/// The right to write to the state file.
+/// Exclusive write access to the state file.
 pub(crate) struct Writer<'e> {
     engine: &'e Engine,
     _guard: MutexGuard<'e, ()>,
 }
 
-/// The changes of one publication.
+/// The changes that one durable commit publishes.
 pub(crate) struct Publication {
     pub(crate) transaction: WriteTransaction,
     pub(crate) version: Version,
@@ -57,7 +59,7 @@ pub(crate) struct Publication {
 }
 
 impl Engine {
-    /// Waits until no other thread writes to the state file.
+    /// Acquires write access to the state file. Blocks while another thread has it.
     pub(crate) fn writer(&self) -> Writer<'_> {
         Writer {
             engine: self,
@@ -72,7 +74,8 @@ impl Engine {
             .begin_read(database.as_ref().ok_or(redb::Error::DatabaseClosed)?)
     }
 
-    /// Writes objects, if at least `keep_free` bytes of the disk stay free afterwards.
+    /// Writes a batch of objects. Fails with `NoSpace` if less than `keep_free` bytes of the disk would stay
+    /// free.
     pub(crate) fn write_batch(&self, batch: &Batch, keep_free: u64) -> Result<(), WriteError> {
         if batch.bytes == 0 {
             return Ok(());
@@ -86,7 +89,8 @@ impl Engine {
             true if batch.bytes.is_multiple_of(8) => Ok(()),
             _ => batch.write(transaction),
         };
-        // The file system does not count pages that wait in redb's cache, so none may wait while they matter.
+        // The file system does not count dirty pages in redb's cache. When space is tight, commit durably so
+        // that no such pages remain.
         match is_tight {
             true => writer.publish(|next| write(&next.transaction), |_| {})?,
             false => writer.commit_lazily(write)?,
@@ -94,7 +98,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the result of a step of background work, or `None` if it was given up. Ends the process if the disk failed.
+    /// Returns the result of a step of background work, or `None` if the step was abandoned. Exits the
+    /// process if the disk failed or is corrupt.
     pub(crate) fn outcome<T>(&self, action: &str, result: Result<T, impl Into<WriteError>>) -> Option<T> {
         match result.map_err(Into::into) {
             _ if self.state.is_cut_off() => None,
@@ -106,7 +111,8 @@ impl Engine {
 }
 
 impl Writer<'_> {
-    /// Begins a transaction that is durable once it is committed, and that a restart need not check.
+    /// Begins a write transaction that commits durably. It uses redb's quick repair, so that a restart after
+    /// a crash need not scan the file.
     pub(crate) fn begin(&self) -> Result<WriteTransaction, StorageFailure> {
         COMMITS.set(true);
         let database = self
@@ -134,8 +140,8 @@ impl Writer<'_> {
         Ok(transaction.commit()?)
     }
 
-    /// Commits `change` durably, and gives the new version to all readers. `switch` runs on each worker's memory under the
-    /// lock under which that worker gets the version.
+    /// Commits `change` durably, and makes the new version visible to all readers. `switch` runs on each
+    /// worker's memtables, under the same lock that installs the version for that worker.
     pub(crate) fn publish(
         &self,
         change: impl FnOnce(&mut Publication) -> Result<(), StorageFailure>,
@@ -155,7 +161,8 @@ impl Writer<'_> {
             mut remembered,
         } = next;
         (remembered.incarnation, remembered.commits) = (engine.incarnation, remembered.commits + 1);
-        // A start on a full disk has not created the tables of this format, which the identity row promises.
+        // The identity row declares the current format, so its tables must exist. A start on a full disk does
+        // not create them.
         transaction.open_table(OBJECTS)?;
         transaction.open_table(PAGES)?;
         write_partitions(&transaction, &old, &version)?;

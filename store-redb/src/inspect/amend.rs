@@ -1,6 +1,10 @@
-//! Adds one record to the log of a node that is stopped, in the place where its own next one would go. It is written and replayed as
-//! those of the committer, so a crash leaves all of it or nothing. What it says is the caller's business; as for any batch, a start
-//! must find it possible. `flotilla debug recover` gives groups that lost their majority new members in this way.
+//! Appends one record to the log of a stopped node.
+//!
+//! The record goes where the node would have written its next one. It is written and replayed like any other
+//! record, so a crash leaves either all of it or nothing. The caller decides what it contains. As with any
+//! batch, the contents must be consistent with the log, or the next start fails.
+//!
+//! `flotilla debug recover` uses this to give new members to groups that have lost their majority.
 
 use super::offline::{CACHE_BYTES, Medium, Offline};
 use crate::database::tables::{StorageFailure, open_error};
@@ -21,43 +25,54 @@ use multiraft::{GroupId, LogBatch, ReplicaId, RestoredGroup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a start would go by.
+/// Methods that read the state that a start would recover, and that amend the log.
 impl Offline {
-    /// As [`Offline::open_files`], for [`Offline::amend`]: nobody else looks at the files meanwhile.
+    /// Opens a store like [`Offline::open_files`], but locks its files exclusively, as [`Offline::amend`]
+    /// requires.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Offline::open_files`]. Also fails if another process is reading the files, or
+    /// if they cannot be opened for writing.
     pub fn open_to_amend(files: &Files) -> Result<Offline, OpenError> {
-        drop(Offline::open_files(files)?); // it says what is missing, and makes nothing
+        drop(Offline::open_files(files)?); // A read-only open reports a missing file instead of creating it.
         Offline::open_medium(Medium::Two(Disks {
             state: files::open(&files.find_state()?, Access::Write)?,
             log: files::open(&files.log, Access::Write)?,
         }))
     }
 
-    /// Whose file it is.
+    /// Returns the cluster and the node that the store belongs to.
     pub fn identity(&self) -> Identity {
         self.engine.log.file.header().identity
     }
 
-    /// As [`Opened::file_uuid`].
+    /// Returns the random ID that the state file got when it was created. See [`Opened::file_uuid`].
     pub fn file_uuid(&self) -> [u8; 16] {
         self.engine.log.file.header().file_uuid
     }
 
-    /// As [`Store::last_record`].
+    /// Returns the number of the newest durable log record. See [`Store::last_record`].
     pub fn last_record(&self) -> u64 {
         lock(&self.engine.log.index).durable.sequence - 1
     }
 
-    /// Every group of the node, in id order.
+    /// Returns all groups of the node, ordered by ID.
     pub fn groups(&self) -> &[RestoredGroup] {
         &self.groups
     }
 
-    /// The lowest replica ids that may still come to live here, of groups of which some may not.
+    /// Returns the tombstones. Each maps a group to the lowest replica ID that may still be created on this
+    /// node.
     pub fn tombstones(&self) -> BTreeMap<GroupId, ReplicaId> {
         lock(&self.engine.log.index).lifecycle.tombstones.clone()
     }
 
-    /// The value of a key that a group has, as of the last checkpoint.
+    /// Returns the value of a key in `group`, as of the last checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state file cannot be read or is corrupt.
     pub fn value(&self, group: GroupId, key: &[u8]) -> Result<Option<Bytes>, OpenError> {
         let slot = {
             let index = lock(&self.engine.log.index);
@@ -72,7 +87,12 @@ impl Offline {
         Ok(value.map_err(open_error)?.map(|value| value.bytes))
     }
 
-    /// All keys of a span that a group has, with their values, as of the last checkpoint. For spans that hold little.
+    /// Returns the keys and values of `group` in a key range, as of the last checkpoint. The result is held
+    /// in memory, so use this only for small ranges.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state file cannot be read or is corrupt.
     pub fn rows(
         &self,
         group: GroupId,
@@ -92,8 +112,21 @@ impl Offline {
         Ok(rows)
     }
 
-    /// Writes the batch's births, writes and tombstones to the file, as one record, durably. The next start finds the groups with
-    /// them. A birth may name a split that its parent has not applied yet, if the parent's log holds that entry.
+    /// Appends the batch's replica creations, writes and tombstones to the log, as one durable record. The
+    /// next start restores the groups with these changes.
+    ///
+    /// A creation may refer to a split that the parent has not applied yet, if the parent's log holds the
+    /// split entry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be opened for writing, if the batch does not fit into one record, or if the
+    /// log is full.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the batch installs a snapshot, or removes a group whose split child still depends on its
+    /// log.
     pub fn amend(self, batch: &LogBatch) -> Result<(), AmendError> {
         let options = Options {
             cache_bytes: CACHE_BYTES,
@@ -117,8 +150,8 @@ impl Offline {
 }
 
 impl Engine {
-    /// Gives a slot to each child whose split has not been applied. The next start replays the parent up to the split, and maps the
-    /// child's keys to the parent's slots then (`WorkerState::split`).
+    /// Gives a slot to each child whose split has not been applied. The next start replays the parent up to
+    /// the split, and maps the child's keys to the parent's slots then (`WorkerState::split`).
     pub(crate) fn place_unsplit_children(&self, batch: &LogBatch) {
         for birth in batch.births.iter().filter(|birth| birth.split.is_some()) {
             let places = Arc::new(Places::whole(self.new_slot()));

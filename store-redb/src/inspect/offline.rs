@@ -1,5 +1,7 @@
-//! Looks at a store that no process holds, and never writes to it: opens it as a start would, on a view that keeps
-//! the changes in memory, then walks everything it holds. How the findings look is the caller's business.
+//! Inspects and verifies the store of a stopped node, without writing to it.
+//!
+//! The store is opened with the recovery code of a normal start, on an overlay that keeps all writes in
+//! memory. Results are returned as named values, and the caller formats them.
 
 use crate::database::order::Order;
 use crate::database::tables::{
@@ -32,52 +34,56 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Page cache of a look, in bytes.
+/// The cache size for offline inspection, in bytes.
 pub(crate) const CACHE_BYTES: usize = 64 << 20;
 
-/// One cell of what was found.
+/// One value in the output of an inspection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cell {
-    /// A count, an id, a number of bytes.
+    /// A count, an ID or a size in bytes.
     Number(u64),
-    /// Words.
+    /// Human-readable text.
     Text(String),
-    /// A key.
+    /// A key, as raw bytes.
     Bytes(Vec<u8>),
 }
 
-/// Named cells, in the order in which they are shown.
+/// One row of output: named values in display order.
 pub type Cells = Vec<(&'static str, Cell)>;
 
-/// What `dump` can show.
+/// A part of the store that [`Offline::dump`] can list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
-    /// The log's records that a start would replay, one line per op.
+    /// The log records that a start would replay, with one row for each operation.
     Log,
-    /// Every group as a start would restore it.
+    /// All groups, as a start would restore them.
     Groups,
-    /// Entries that outlived their place in the ring.
+    /// The cold table, which holds log entries that were still needed when their space in the log ring was
+    /// freed.
     Cold,
-    /// Who may not be born any more.
+    /// The tombstones, which keep removed replicas from being created again.
     Tombstones,
     /// Stored keys and the sizes of their values.
     Data,
 }
 
-/// Takes a row; says whether the dump goes on.
+/// A callback for [`Offline::dump`]. It receives one row, and returns whether the dump continues.
 pub type Take<'a> = dyn FnMut(Cells) -> ControlFlow<()> + 'a;
 
-/// A store, opened as a start would open it, and left as it is.
+/// The store of a stopped node, opened for inspection.
+///
+/// Recovery runs as in a normal start, but its changes stay in memory. Only [`Offline::amend`] writes to the
+/// files.
 #[derive(Debug)]
 pub struct Offline {
-    /// Below the views.
+    /// The real disks, below the overlays that keep writes in memory.
     pub(crate) medium: Medium,
     was_closed: bool,
     pub(crate) engine: Engine,
     pub(crate) groups: Vec<RestoredGroup>,
 }
 
-/// What a store lies on.
+/// The disks of a store: either one for both files, or one for each.
 #[derive(Debug)]
 pub(crate) enum Medium {
     One(Arc<dyn Disk>),
@@ -85,7 +91,7 @@ pub(crate) enum Medium {
 }
 
 impl Medium {
-    /// Both files, such that nothing changes them.
+    /// Returns overlays of both files that keep all writes in memory.
     fn views(&self) -> Result<Disks, OpenError> {
         match self {
             Medium::Two(disks) if !is_one_disk(disks)? => Ok(Disks {
@@ -96,12 +102,14 @@ impl Medium {
         }
     }
 
-    /// What is wrong with files that were in use may be the work of whoever copied them.
+    /// Adds a hint to the description of a problem if the files were not closed cleanly. The damage may then
+    /// come from copying them while the node ran.
     fn explain(&self, what: String) -> String {
         let header = self.views().and_then(|views| read_header(&*views.log, 0));
         match header {
             Ok(Some((header, _))) if !header.is_closed => format!(
-                "{what} (the files were not closed: if they were copied while their node ran, that says nothing about the node's own)"
+                "{what} (the files were not closed cleanly; if they were copied while their node ran, the \
+                 originals may be intact)"
             ),
             _ => what,
         }
@@ -109,15 +117,25 @@ impl Medium {
 }
 
 impl Offline {
-    /// As [`Offline::open_files`], of the state file at `path`; see [`Files::beside`] for its log.
+    /// Opens the store whose state file is `path`, for reading. [`Files::beside`] determines the path of its
+    /// log.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Offline::open_files`].
     pub fn open(path: &Path) -> Result<Offline, OpenError> {
         Offline::open_files(&Files::beside(path))
     }
 
-    /// Opens a store for reading and keeps others from writing to it. `Locked` while a node runs on it; `Corrupt` if no node could
-    /// start on it.
+    /// Opens a store for reading, and locks it against writers.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Locked`] if a node is running on the store, and [`OpenError::Corrupt`] if the
+    /// store is too damaged for a node to start. Also fails if a file cannot be read or has a newer format.
     pub fn open_files(files: &Files) -> Result<Offline, OpenError> {
-        // What the system cached may be sound where the device is not.
+        // Drop the file from the page cache, which may hold good copies of blocks that are damaged on the
+        // device.
         let open = |path: &Path| {
             let disk = files::open(path, Access::Read)?;
             disk.forget(0..length_of(&*disk)?);
@@ -129,11 +147,15 @@ impl Offline {
                 state,
                 log: open(&files.log)?,
             }),
-            false => Medium::One(state), // of format 1, or the log is missed
+            false => Medium::One(state), // The store has format 1, or recovery will report the missing log.
         })
     }
 
-    /// Opens any disk that holds both state and log.
+    /// Opens a store whose state and log are both on `disk`, for reading.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk cannot be read, or if the store is corrupt or has a newer format.
     pub fn open_on(disk: Arc<dyn Disk>) -> Result<Offline, OpenError> {
         Offline::open_medium(Medium::One(disk))
     }
@@ -159,13 +181,18 @@ impl Offline {
         })
     }
 
-    /// False: the node crashed, or these are copies of its files while it ran.
+    /// Returns `true` if the node shut down cleanly. Returns `false` if it crashed, or if the files were
+    /// copied while it ran.
     pub fn was_closed(&self) -> bool {
         self.was_closed
     }
 
-    /// Walks everything: redb's pages, every row, what the tables say of each other. Returns counts of what is there,
-    /// and in words whatever is wrong.
+    /// Verifies redb's pages, every row, and the consistency between tables. Returns counts of the store's
+    /// contents, and a description of each problem found.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read, or if damage keeps the check from continuing.
     pub fn check(&self) -> Result<(Cells, Vec<String>), OpenError> {
         match self.find_problems() {
             Ok((found, mut problems)) => {
@@ -181,7 +208,7 @@ impl Offline {
     fn find_problems(&self) -> Result<(Cells, Vec<String>), OpenError> {
         let mut problems = Vec::new();
         if !check_pages(self.medium.views()?.state, &self.engine.options)? {
-            problems.push("the state file needed a repair beyond what a crash leaves".to_string());
+            problems.push("the state file needed a repair that a crash alone does not explain".to_string());
         }
         let mut found = self.header_cells()?;
         let walked = self.walk(&mut problems).map_err(open_error)?;
@@ -190,7 +217,12 @@ impl Offline {
         Ok((found, problems))
     }
 
-    /// Sizes: of the file, the ring, each table, and of what a start would apply again.
+    /// Returns the sizes of the state file, the log ring, each table, and the entries that a start would
+    /// apply again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read or is corrupt.
     pub fn stats(&self) -> Result<Cells, OpenError> {
         let mut found = self.header_cells()?;
         found.extend(self.log_cells());
@@ -211,7 +243,7 @@ impl Offline {
         let slots = read_slots(&*self.medium.views()?.log, 0);
         let slots = slots.map_err(|source| io_error("read the log's header", source))?;
         for (name, block) in ["header_0", "header_1"].into_iter().zip(slots) {
-            // One damaged slot is what a crash in the middle of its write leaves.
+            // One damaged slot is not an error, because a crash during a header write leaves one.
             let found = match HeaderSlot::decode(&block) {
                 HeaderSlot::Valid(_) => "valid",
                 HeaderSlot::Blank => "blank",
@@ -245,7 +277,7 @@ impl Offline {
         ]
     }
 
-    /// What a start would apply again: it becomes the memtables.
+    /// Returns the size of the entries that a start would apply again, which go into the memtables.
     fn replayed_bytes(&self) -> u64 {
         let groups = self.groups.iter().map(|group| &group.restored);
         let entries = groups.flat_map(|found| {
@@ -312,14 +344,16 @@ impl Offline {
         Ok(cells)
     }
 
-    /// Pages of the state file that hold nothing; the transaction that counts them is dropped.
+    /// Returns the size of the unused pages in the state file. The write transaction that counts them is not
+    /// committed.
     fn free_bytes(&self) -> Result<u64, StorageFailure> {
         let stats = self.engine.writer().begin()?.stats()?;
         let used = stats.allocated_pages() * stats.page_size() as u64;
         Ok(self.engine.state.bytes().saturating_sub(used))
     }
 
-    /// Reads every row of every table and compares checksums, counts, and what belongs to what.
+    /// Reads every row of every table, verifies checksums and row counts, and counts the keys that belong to
+    /// no group.
     fn walk(&self, problems: &mut Vec<String>) -> Result<Cells, StorageFailure> {
         let transaction = self.engine.begin_read()?;
         let data = self.walk_data(problems)?;
@@ -363,7 +397,7 @@ impl Offline {
         });
         match walked {
             Err(StorageFailure::Corrupt(what)) => {
-                problems.push(format!("stored rows, behind row {}: {what}", found.rows))
+                problems.push(format!("stored rows, after row {}: {what}", found.rows))
             }
             walked => walked?,
         }
@@ -405,7 +439,12 @@ impl Offline {
         owners
     }
 
-    /// Shows the rows of a section, of one group or of all.
+    /// Passes each row of `section` to `take`, until it breaks. If `only` is set, lists only the rows of that
+    /// group.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read or is corrupt.
     pub fn dump(
         &self,
         section: Section,
@@ -490,7 +529,7 @@ impl Offline {
         let owners = self.owners();
         self.each_value(|cursor, length| {
             let group = owner(&owners, cursor.key())?;
-            // A large value has one piece outside its row.
+            // A large value is stored in one object outside its row, which is shown as one chunk.
             let chunks = u64::from(matches!(cursor.value(), Value::Large(_)));
             let cells = vec![
                 (
@@ -528,7 +567,8 @@ impl Offline {
         Ok(())
     }
 
-    /// The record with this number; recovery has seen it in one of the two places.
+    /// Reads the log record at `at`, and returns its offset, header and payload. Recovery has found the
+    /// record either at that offset or at the start of the ring.
     fn read_record(&self, at: Position) -> Result<(u64, RecordHeader, Vec<u8>), StorageFailure> {
         let ready = lock(&self.engine.log.ring).ring.ready();
         for offset in [at.offset, 0]
@@ -545,7 +585,7 @@ impl Offline {
             }
         }
         Err(StorageFailure::Corrupt(format!(
-            "log record {} is gone",
+            "log record {} is missing",
             at.sequence
         )))
     }
@@ -562,7 +602,7 @@ impl Offline {
 
 type TakeOf<'a> = dyn FnMut(Option<GroupId>, Cells) -> ControlFlow<()> + 'a;
 
-/// Which groups own what of each slot.
+/// For each slot, the key ranges in it and the groups that own them.
 type Owners = BTreeMap<Slot, Vec<(Piece, GroupId)>>;
 
 #[derive(Default)]
@@ -572,13 +612,14 @@ struct DataSummary {
     unmapped: u64,
 }
 
-/// Compares every page of a state file with its checksum. False: redb had to repair something.
+/// Verifies the checksum of every page of a state file. Returns `false` if redb had to repair something.
 pub(crate) fn check_pages(state: Arc<dyn Disk>, options: &Options) -> Result<bool, OpenError> {
     let (_, mut database) = open_redb(Guard::new().over(state), options)?;
     database.check_integrity().map_err(open_error)
 }
 
-/// The group that a stored key belongs to. `None`: what is left of a removed replica, and deleted by and by.
+/// Returns the group that owns a stored key. Returns `None` for a leftover of a removed replica, which is
+/// deleted in the background.
 fn owner(owners: &Owners, key: &[u8]) -> Result<Option<GroupId>, StorageFailure> {
     let user_key = Slot::user_key(key)?;
     let pieces = owners.get(&Slot::of(key)?).into_iter().flatten();
@@ -588,7 +629,8 @@ fn owner(owners: &Owners, key: &[u8]) -> Result<Option<GroupId>, StorageFailure>
         .next())
 }
 
-/// Visits every row of a table, and compares their number with what redb's root says: a damaged branch may hide some.
+/// Visits every row of a table, and returns their number. Reports a problem if it differs from the count in
+/// the table's root, because a damaged branch page can hide rows.
 fn count<K: Key + 'static, V: RedbValue + 'static>(
     transaction: &ReadTransaction,
     table: TableDefinition<'_, K, V>,
@@ -602,8 +644,8 @@ fn count<K: Key + 'static, V: RedbValue + 'static>(
     for row in table.iter()? {
         let (key, row) = row?;
         if let Err(malformed) = order.pass(K::as_bytes(&key.value()).as_ref()) {
-            problems.push(format!("table {name}, behind row {rows}: {}", malformed.0));
-            break; // it might never end
+            problems.push(format!("table {name}, after row {rows}: {}", malformed.0));
+            break; // With keys out of order, the iteration might never finish.
         }
         rows += 1;
         if let Err(StorageFailure::Corrupt(what)) = visit(key.value(), row.value()) {
@@ -655,7 +697,7 @@ fn op_cells(op: Op<'_>) -> (GroupId, Cells) {
             )
         }
         Op::Event(Event::Removed(tombstone)) => {
-            let text = "no lower replica is born".to_string();
+            let text = "replicas with lower IDs cannot be created".to_string();
             (tombstone.group, tombstone.lowest, "tombstone", text)
         }
     };

@@ -1,10 +1,14 @@
-//! A node file of format 1 becomes a state file: what its log still holds moves to a file of its own, and the rest stays where it is.
+//! Converts a store from format 1, which kept the state and the log in one file.
 //!
-//! 1. The log's header in the node file, and then the identity row, say format 2: the version before refuses the file from here on.
-//! 2. The records from the tail on are copied to the new log, whose header comes last.
-//! 3. The node file is cut to the length of its state.
+//! The live part of the log moves to its own file, and the state stays in place:
 //!
-//! After a crash before the last step all of them are taken again. A file that was stopped cleanly has no log: see `pair.rs`.
+//! 1. The format number is raised in the log header inside the old file, and then in the identity row. From
+//!    then on, the version that wrote format 1 rejects the file.
+//! 2. The records from the tail onward are copied to the new log, whose header is written last.
+//! 3. The old file is truncated to the length of its state.
+//!
+//! After a crash before the last step, all steps are repeated. A format 1 file that was shut down cleanly has
+//! no log, and `pair.rs` creates one for it.
 
 use super::one_disk::split;
 use super::pair::check_origin;
@@ -17,7 +21,8 @@ use crate::log::file::{check_space, length_of, read_header};
 use crate::options::{Identity, Options};
 use std::sync::Arc;
 
-/// Whether the log lies in the state's file. A state may be longer than `LOG_AT` by itself, but has no header there.
+/// Returns `true` if the log is inside the state file. The length alone does not show that, because the state
+/// can be longer than `LOG_AT`. It then has no log header at that offset.
 pub(crate) fn is_one_disk(disks: &Disks) -> Result<bool, OpenError> {
     if length_of(&*disks.state)? <= LOG_AT {
         return Ok(false);
@@ -33,13 +38,14 @@ pub(crate) fn is_one_disk(disks: &Disks) -> Result<bool, OpenError> {
     check_origin(&outside, inside.identity, inside.file_uuid)?;
     match outside.incarnation > inside.incarnation {
         true => Err(OpenError::Corrupt(
-            "the state file is older than the log: it is from before the conversion".into(),
+            "the state file is older than the log: it dates from before the conversion from format 1".into(),
         )),
         false => Ok(true),
     }
 }
 
-/// Opens state and log on one disk without changing it: what is refused is left as it is, and the version before still opens it.
+/// Runs recovery on an in-memory overlay of a disk that holds both state and log. If recovery rejects the
+/// store, the disk is unchanged and the previous version can still open it.
 pub(crate) fn rehearse(
     disk: &Arc<dyn Disk>,
     identity: Identity,
@@ -48,7 +54,7 @@ pub(crate) fn rehearse(
     Recovery::find(&split(view(Arc::clone(disk))?)?, identity, options)
 }
 
-/// Moves the log out of the state's file, if it lies there.
+/// Moves the log from the state file to its own file. Does nothing if the store is already converted.
 pub(crate) fn convert(disks: &Disks, identity: Identity, options: &Options) -> Result<(), OpenError> {
     if !is_one_disk(disks)? {
         return Ok(());
@@ -65,5 +71,5 @@ pub(crate) fn convert(disks: &Disks, identity: Identity, options: &Options) -> R
         disks.state.set_len(inside.state.bytes()?)?;
         disks.state.sync()
     };
-    cut().map_err(|source| io_error("remove the log from the state file", source))
+    cut().map_err(|source| io_error("truncate the state file after its conversion", source))
 }

@@ -1,7 +1,8 @@
-//! The two files of a store in a file system: their names, their locks, and what must be done by name.
+//! Names, locks, creates and renames the two files of a store in a file system.
 //!
-//! Format 1 had one file, `node.redb`. Where that is missing, its version makes a new one, and would run as a node that forgot
-//! everything. So a signpost has that name now: a redb file that says nothing but its format.
+//! Format 1 had a single file, `node.redb`. If that file is missing, the version that wrote format 1 creates
+//! a new one, and would run as a node that has lost all its state. To prevent that, the store keeps a
+//! *signpost* under that name. It is a redb file that holds only a format number, which that version rejects.
 
 use super::convert::convert;
 use super::pair::{identity_row, open_redb};
@@ -23,33 +24,35 @@ use std::{fs, io};
 
 const STATE: &str = "state.redb";
 const LOG: &str = "log";
-/// The one file of format 1.
+/// The name of the single file of format 1, and of the signpost that replaces it.
 const FORMER: &str = "node.redb";
 
-/// Permissions of a new file: its owner's alone. An existing file keeps what it has.
+/// The permissions of a new file, which only its owner may access. An existing file keeps its permissions.
 const FILE_MODE: u32 = 0o600;
 
-/// Where a store's files are.
+/// The paths of a store's two files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Files {
-    /// A plain redb file: the state of all groups, and what is kept of their logs for slow peers.
+    /// The path of the state file. This plain redb file holds the state of all groups, and old log entries
+    /// that lagging peers need.
     pub state: PathBuf,
-    /// The write-ahead log of all groups.
+    /// The path of the write-ahead log that all groups share.
     pub log: PathBuf,
 }
 
-/// What files are opened for.
+/// The mode in which a file is opened and locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Others may read them meanwhile.
+    /// Read-only access with a shared lock, which allows other readers.
     Read,
-    /// They are made if they are not there.
+    /// Read and write access with an exclusive lock. A missing file is created.
     Write,
 }
 
 impl Files {
-    /// `state.redb` and `log` in a directory. A `node.redb` of format 1 there is converted when the store is opened.
+    /// Returns the paths `state.redb` and `log` in `directory`. If the directory has a `node.redb` of format
+    /// 1, opening the store converts it.
     pub fn in_directory(directory: &Path) -> Files {
         Files {
             state: directory.join(STATE),
@@ -57,8 +60,10 @@ impl Files {
         }
     }
 
-    /// The state at `path`, and the log beside it with `.log` added to the name; or the files of the directory, if `path` is its
-    /// `state.redb` or the signpost there.
+    /// Returns the paths for a state file at `path`, and a log whose name adds `.log` to it.
+    ///
+    /// If `path` is a directory's `state.redb`, or the `node.redb` placeholder that the store keeps next to
+    /// it, returns [`Files::in_directory`] for that directory instead.
     pub fn beside(path: &Path) -> Files {
         match path.ends_with(STATE) || is_signpost(path) {
             true => Files::in_directory(directory_of(path)),
@@ -69,13 +74,15 @@ impl Files {
         }
     }
 
-    /// The same with the log in another directory, perhaps on another device.
+    /// Places the log in `directory`, which may be on another device. The path of the state file does not
+    /// change.
     pub fn with_log_in(self, directory: &Path) -> Files {
         let log = directory.join(LOG);
         Files { log, ..self }
     }
 
-    /// The `node.redb` that holds the state, until a start has converted it.
+    /// Returns the path of `node.redb` if that format 1 file still holds the state. Opening the store
+    /// converts it.
     pub fn unconverted(&self) -> Option<PathBuf> {
         let holds_state = |path: &PathBuf| length(path) > 0 && !is_signpost(path);
         self.former().filter(holds_state)
@@ -85,23 +92,27 @@ impl Files {
         (self.state.ends_with(STATE)).then(|| self.state.with_file_name(FORMER))
     }
 
-    /// A program that knows of one file begins anew by deleting that.
+    /// Renames a log that has no state file, by adding `.old` to its name.
+    ///
+    /// A program that knows only the path of the state file resets its store by deleting that file. This does
+    /// not apply to the files of [`Files::in_directory`].
     pub(crate) fn set_orphan_aside(&self) -> Result<(), OpenError> {
         if self.former().is_some() || self.state.exists() || !self.log.exists() {
             return Ok(());
         }
         let renamed = fs::rename(&self.log, with_suffix(&self.log, ".old"));
-        renamed.map_err(|source| io_error(&format!("set {} aside", self.log.display()), source))
+        renamed.map_err(|source| io_error(&format!("rename the log {}", self.log.display()), source))
     }
 
-    /// The file that holds the state now.
+    /// Returns the path of the file that currently holds the state, which is `node.redb` until that is
+    /// converted.
     pub(crate) fn find_state(&self) -> Result<PathBuf, OpenError> {
         let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
         match self.unconverted() {
-            // An empty `node.redb` is no signpost.
+            // A signpost shows that a state file existed. An empty `node.redb` does not count as one.
             None if !self.state.exists() && self.former().is_some_and(|former| length(&former) > 0) => {
                 Err(OpenError::Corrupt(format!(
-                    "the state file is missing: {FORMER} only tells that there was one"
+                    "the state file is missing, although {FORMER} shows that this directory had one"
                 )))
             }
             None => Ok(self.state.clone()),
@@ -109,15 +120,17 @@ impl Files {
                 Ok(former)
             }
             Some(former) => Err(OpenError::Corrupt(format!(
-                "{} is not the signpost that belongs beside {}: if it is an older version's data that was put back, restore the whole \
-                 directory; otherwise move node.redb away",
+                "{} is not the placeholder file that belongs next to {}. If it was restored from a backup \
+                 of an older version, restore the whole directory. Otherwise, move node.redb out of the \
+                 directory",
                 former.display(),
                 self.state.display()
             ))),
         }
     }
 
-    /// Opens, converts and resizes what needs it.
+    /// Opens or creates both files and recovers the store. Converts an older format and resizes the log if
+    /// necessary.
     pub(crate) fn recover(&self, identity: Identity, options: &Options) -> Result<Recovery, OpenError> {
         let state = self.find_state()?;
         let made: Vec<&PathBuf> = [&state, &self.log]
@@ -129,13 +142,14 @@ impl Files {
             .as_ref()
             .is_err_and(|error| !matches!(error, OpenError::Locked(_)))
         {
-            // Whoever looks for the file that is missing shall not find an empty one.
+            // Remove the empty files that this attempt created, so that a missing file still appears as
+            // missing to the operator.
             let empty = made.into_iter().filter(|path| length(path) == 0);
             empty.for_each(|path| drop(fs::remove_file(path)));
         }
         let recovered = recovered?;
         self.take_name(&state)
-            .map_err(|source| io_error(&format!("name {}", self.state.display()), source))?;
+            .map_err(|source| io_error(&format!("set up the state file {}", self.state.display()), source))?;
         Ok(recovered)
     }
 
@@ -151,11 +165,11 @@ impl Files {
         };
         convert(&disks, identity, options)?;
         let recovered = Recovery::find(&disks, identity, options)?;
-        // A link to another device stays one.
+        // If the log is a symbolic link to another device, replace its target and keep the link.
         let path = self.log.canonicalize().unwrap_or_else(|_| self.log.clone());
         let next = with_suffix(&path, ".new");
         let remove_next = || drop(fs::remove_file(&next));
-        remove_next(); // a crash may have left one
+        remove_next(); // A crash during an earlier resize may have left this file.
         if !recovered.wants_ring_of(options) {
             return Ok(recovered);
         }
@@ -166,7 +180,8 @@ impl Files {
                 renamed.map_err(|source| io_error(&format!("replace {}", self.log.display()), source))?;
                 disks.log = log;
             }
-            // The log stays as long as it is: a full disk keeps no node from starting.
+            // If there is no space for the new log, keep the old size. A full disk must not keep a node from
+            // starting.
             Err(error) => {
                 remove_next();
                 if !is_lack_of_space(&error) {
@@ -177,14 +192,16 @@ impl Files {
         Recovery::find(&disks, identity, options)
     }
 
-    /// The state gets its name, and the signpost the former one: at no moment is that free.
+    /// Gives the state file its final name, and replaces `node.redb` with the signpost. The name `node.redb`
+    /// exists throughout, so an older version never creates a new store there.
     fn take_name(&self, state: &Path) -> io::Result<()> {
         if *state != self.state && !self.state.exists() {
             fs::hard_link(state, &self.state)?;
         }
         sync_name(&self.state)?;
         if let Some(former) = self.former().filter(|former| !is_signpost(former)) {
-            // Format 1 refuses a state that still has the name, too: on a full disk the next start tries again.
+            // A converted state file named `node.redb` also makes the old version refuse to start. So a
+            // failure, as on a full disk, matters only if that name holds nothing. The next start retries.
             match put_signpost(&former) {
                 Err(StorageFailure::Failed(redb::Error::Io(error))) if length(&former) == 0 => {
                     return Err(error);
@@ -201,7 +218,7 @@ pub(crate) fn open(path: &Path, access: Access) -> Result<Arc<dyn Disk>, OpenErr
     let failed = |action: &str, source| io_error(&format!("{action} {}", path.display()), source);
     if path.is_symlink() && !path.exists() {
         let what = format!(
-            "{} is a link to a file that is missing (is that mounted?)",
+            "{} is a link to a file that is missing (is its file system mounted?)",
             path.display()
         );
         return Err(OpenError::Corrupt(what));
@@ -246,7 +263,7 @@ pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     File::open(directory_of(path))?.sync_all()
 }
 
-/// 0: it is not there.
+/// Returns the length of the file at `path`, or 0 if it does not exist.
 fn length(path: &Path) -> u64 {
     fs::metadata(path).map_or(0, |found| found.len())
 }

@@ -1,5 +1,8 @@
-//! State and log on one sparse disk: the state from 0 on, the log behind a hole, at 1 TiB. So a node file of format 1 lay, and so a
-//! store lies whose program gives it one [`Disk`]. The disk's own length tells that of the state: it is longer by `MARKER_AT`.
+//! Stores both the state and the log on one sparse disk.
+//!
+//! The state starts at offset 0, and the log starts at 1 TiB, after a hole. Format 1 used this layout, and so
+//! does a store whose program provides a single [`Disk`]. The length of the disk encodes the length of the
+//! state: it is `MARKER_AT` bytes longer.
 
 use crate::disk::{Disk, DiskSpace, Disks};
 use crate::error::{OpenError, io_error};
@@ -11,9 +14,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The two files on a disk. One of format 1 is refused by that version from here on: it had the state's length in the header.
+/// Returns the state file and the log as two views of `disk`.
+///
+/// This upgrades the log header of a format 1 disk, which held the length of the state. The version that
+/// wrote the disk rejects it afterwards.
 pub(crate) fn split(disk: Arc<dyn Disk>) -> Result<Disks, OpenError> {
-    let failed = |source| io_error("make room for the log", source);
+    let failed = |source| io_error("reserve space for the log", source);
     let tell_length = |state_bytes| {
         let told = disk.set_len(MARKER_AT + state_bytes);
         told.and_then(|()| disk.sync()).map_err(failed)
@@ -40,22 +46,23 @@ pub(crate) fn split(disk: Arc<dyn Disk>) -> Result<Disks, OpenError> {
         })
     };
     let (state, log) = (part(false), part(true));
-    // A crash may have left pages behind the state's end, and growth must find zeros.
+    // Clear the space after the state. A crash may have left pages there, and a file that grows must read as
+    // zeros.
     disk.clear(length_of(&*state)?..LOG_AT).map_err(failed)?;
     Ok(Disks { state, log })
 }
 
-/// One of the two files.
+/// A view of either the state file or the log on the shared disk.
 #[derive(Debug)]
 struct Part {
     disk: Arc<dyn Disk>,
     is_log: bool,
-    /// What the log takes of the disk.
+    /// The number of bytes that are allocated for the log on the shared disk.
     log_bytes: Arc<AtomicU64>,
 }
 
 impl Part {
-    /// Where an offset of the file lies on the disk.
+    /// Translates an offset in this file to an offset on the shared disk.
     fn at(&self, offset: u64) -> u64 {
         match (self.is_log, offset.checked_sub(RING_AT)) {
             (false, _) => offset,
@@ -134,12 +141,12 @@ impl Disk for Part {
         Ok(DiskSpace { free, used })
     }
 
-    /// Only the log is allocated, as a whole.
+    /// Allocates disk space for the log. The store allocates only the log, and all of it at once.
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
         self.log_bytes.store(range.end, Ordering::Relaxed);
         let ring = self.at(range.start.max(RING_AT))..self.at(range.end);
         match self.disk.allocate(ring) {
-            // Such a disk need not have any end, and is not filled ahead.
+            // A disk that cannot allocate may be unbounded, so do not fill it with zeros in advance.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
             allocated => allocated,
         }

@@ -1,5 +1,7 @@
-//! Whether a state and a log belong together, and to this node; and how a new pair comes to be. Neither is ever taken for empty beside
-//! the other one. What only the records can tell is left to `replay.rs`.
+//! Creates a new state file and log, or checks that existing ones belong together and to this node.
+//!
+//! If only one of the two files exists, the other is never assumed to be empty. Checks that need the log's
+//! records are in `replay.rs`.
 
 use crate::database::file::{Backend, StateFile};
 use crate::database::pages;
@@ -19,7 +21,7 @@ use crate::options::{Identity, Options};
 use redb::{Database, ReadableDatabase};
 use std::sync::Arc;
 
-/// The files of one node, open.
+/// The open state file and log of one node.
 pub(crate) struct Pair {
     pub(crate) guard: Arc<Guard>,
     pub(crate) log: LogFile,
@@ -36,7 +38,7 @@ struct State {
 }
 
 impl Pair {
-    /// Opens both files, or makes them if neither holds anything.
+    /// Opens both files, or creates them if both are empty.
     pub(crate) fn open(disks: &Disks, identity: Identity, options: &Options) -> Result<Pair, OpenError> {
         let guard = Guard::new();
         let (state, log) = (guard.over(disks.state.clone()), guard.over(disks.log.clone()));
@@ -48,9 +50,7 @@ impl Pair {
             }
             (Some(header), 0) => {
                 check_origin(&header, identity, header.file_uuid)?;
-                return Err(corrupt(
-                    "the state file is missing or empty, but its log is there",
-                ));
+                return Err(corrupt("the state file is missing or empty, but its log exists"));
             }
             (header, _) => {
                 let state = State::open(state, options)?;
@@ -68,7 +68,8 @@ impl Pair {
         })
     }
 
-    /// From now on the state refuses a log that lacks this start. On a full disk the next checkpoint sees to that.
+    /// Records this start in the state file, so that a log from before this start is rejected. If the disk is
+    /// full, the next checkpoint records it instead.
     pub(crate) fn remember_start(&mut self, incarnation: u64) -> Result<(), OpenError> {
         if !has_space(&self.state) {
             return Ok(());
@@ -79,7 +80,11 @@ impl Pair {
     }
 }
 
-/// From now on a state file that nobody has open refuses a log that ends before this record. It is left closed, also if it was cut off.
+/// Records the end of the log in the state file at shutdown, so that a log that ends before `record` is
+/// rejected.
+///
+/// The database must not be open. This function opens it and closes it cleanly, even if a fast shutdown cut
+/// off its writes.
 pub(crate) fn remember_stop(file: &StateFile, record: u64, options: &Options) -> Result<(), OpenError> {
     let mut state = State::open(file.disk(), options)?;
     if has_space(file) {
@@ -90,19 +95,21 @@ pub(crate) fn remember_stop(file: &StateFile, record: u64, options: &Options) ->
     state.database.close().map_err(open_error)
 }
 
-/// For a commit of the identity row, and with it of what redb knows of its pages.
+/// Returns `true` if there is disk space to commit the identity row, together with redb's allocator state.
 fn has_space(file: &StateFile) -> bool {
     let free = file.space().map_or(0, |space| space.free);
     free >= 2 * NEED_BYTES_FIXED + file.bytes() / PAGE_BYTES
 }
 
-/// Makes sure that what is read from here on is what the medium has. Returns the log's header.
+/// Ensures that later reads return what is on the device, not data that is only cached. Returns the log's
+/// header, if it has one.
 fn settle(state: &GuardedDisk, log: &GuardedDisk) -> Result<Option<Header>, OpenError> {
-    // What a process wrote before it ended may sit in a cache only.
+    // The last writes of the previous process may exist only in the page cache.
     let synced = state.sync().and_then(|()| log.sync());
     synced.map_err(|source| io_error("sync the state file and the log", source))?;
     let header = read_header(log, 0)?.map(|(header, _)| header);
-    // After a write that failed, the system may keep what it could not write as if it had, a length too: no later sync tells.
+    // After a failed write, the kernel may treat the unwritten pages and the file length as durable, and no
+    // later sync reports an error. So set the length again, and drop the cached pages.
     if !header.as_ref().is_some_and(|header| header.is_closed) {
         let length = length_of(state)?;
         let kept = state.set_len(length).and_then(|()| state.sync());
@@ -113,7 +120,7 @@ fn settle(state: &GuardedDisk, log: &GuardedDisk) -> Result<Option<Header>, Open
     Ok(header)
 }
 
-/// The log that belongs to a state.
+/// Opens the log, and checks that it belongs to the state file with the identity row `state`.
 fn log_of(
     state: &IdentityRow,
     log: GuardedDisk,
@@ -125,22 +132,24 @@ fn log_of(
     }
     match header {
         Some(header) if header.incarnation >= state.incarnation => LogFile::open(log, header),
-        // A clean stop of format 1 left no log. One that is there was begun before that version ran once more.
+        // A clean shutdown in format 1 left no log, so create one. An existing log is stale, because the old
+        // version ran again after it was created.
         _ if state.is_format_1() => LogFile::create(log, Header::first(state, options), None),
         Some(_) => Err(corrupt(
             "the log is older than the state file: it is from an earlier start",
         )),
         None => Err(corrupt(
-            "the log is missing or empty, but its state file is there (is storage.log_dir right, and mounted?)",
+            "the log is missing or empty, but its state file exists (is storage.log_dir right, and is its \
+             disk mounted?)",
         )),
     }
 }
 
-/// Whether a log was made for the state of this identity and uuid.
+/// Checks that a log was created for the state file with this identity and UUID.
 pub(crate) fn check_origin(log: &Header, identity: Identity, file_uuid: [u8; 16]) -> Result<(), OpenError> {
     let Identity { cluster, node } = log.identity;
     if log.identity != identity {
-        let what = format!("the log is that of node {} of cluster {cluster}", node.0);
+        let what = format!("the log belongs to node {} of cluster {cluster}", node.0);
         return Err(OpenError::Corrupt(what));
     }
     match log.file_uuid == file_uuid {
@@ -149,7 +158,8 @@ pub(crate) fn check_origin(log: &Header, identity: Identity, file_uuid: [u8; 16]
     }
 }
 
-/// The log comes first: until a start is counted there, it tells that the state holds nothing.
+/// Creates both files. The log is created first. Until its header counts a start, it shows that the state
+/// file holds no data and may be created again.
 fn create(
     state: GuardedDisk,
     log: GuardedDisk,
@@ -158,13 +168,13 @@ fn create(
 ) -> Result<(State, LogFile), OpenError> {
     let random = (options.entropy)().map_err(|source| io_error("read random bytes", source))?;
     let (file_uuid, salt) = random.split_first_chunk().expect("24 random bytes hold a uuid");
-    let salt = u64::from_le_bytes(salt.try_into().expect("and a salt"));
+    let salt = u64::from_le_bytes(salt.try_into().expect("the remaining 8 random bytes hold a salt"));
     let remembered = newborn(identity, *file_uuid, salt);
     let log = LogFile::create(log, Header::first(&remembered, options), None)?;
     Ok((State::create(state, remembered, options)?, log))
 }
 
-/// A creation was cut short.
+/// Creates the state file again after a crash interrupted the creation of the store.
 fn create_again(
     state: GuardedDisk,
     log: LogFile,
@@ -173,15 +183,17 @@ fn create_again(
 ) -> Result<(State, LogFile), OpenError> {
     let header = log.header();
     check_identity(header.identity, identity)?;
-    // Somebody may have put the log here, beside a state that holds something.
+    // An operator may have placed an unused log next to a state file that holds data. Do not erase that file.
     if let Ok(found) = State::open(Guard::new().over(view(Arc::new(state.clone()))?), options) {
         check_origin(&header, found.remembered.identity, found.remembered.file_uuid)?;
         if found.remembered.incarnation > 0 {
-            return Err(corrupt("the log is older than the state file: it was never used"));
+            return Err(corrupt(
+                "the log is older than the state file: the log was never used",
+            ));
         }
     }
     let emptied = state.set_len(0).and_then(|()| state.sync());
-    emptied.map_err(|source| io_error("start over an unfinished creation", source))?;
+    emptied.map_err(|source| io_error("truncate the partly created state file", source))?;
     let remembered = newborn(identity, header.file_uuid, header.salt);
     Ok((State::create(state, remembered, options)?, log))
 }
@@ -227,7 +239,7 @@ impl State {
     }
 }
 
-/// Writes the identity row, and makes the tables that are not there.
+/// Commits the identity row, and creates any missing tables.
 pub(crate) fn write_tables(database: &Database, remembered: &IdentityRow) -> Result<(), OpenError> {
     let write = || -> Result<(), StorageFailure> {
         let mut transaction = database.begin_write()?;
@@ -251,7 +263,8 @@ pub(crate) fn open_redb(
     options: &Options,
 ) -> Result<(Arc<StateFile>, Database), OpenError> {
     let length = length_of(&disk)?;
-    // After a crash redb takes the file for as long as it is, and panics where pages are missing.
+    // Check the length first. After a crash, redb trusts the length of the file, and panics if pages are
+    // missing.
     let mut header = vec![0; length.min(pages::HEADER_BYTES as u64) as usize];
     let read = disk.read_at(0, &mut header);
     read.map_err(|source| io_error("read the state file", source))?;
@@ -270,14 +283,17 @@ pub(crate) fn identity_row(database: &Database) -> Result<Vec<u8>, StorageFailur
     let table = database.begin_read()?.open_table(IDENTITY)?;
     let row = table
         .get(IDENTITY_KEY)?
-        .ok_or(Malformed("there is no identity row"))?;
+        .ok_or(Malformed("the state file has no identity row"))?;
     Ok(unseal(IDENTITY_KEY, row.value())?.to_vec())
 }
 
-/// Whose files these are. They must be views: redb writes when it opens one.
+/// Returns the cluster and the node that the files belong to. The disks must be in-memory overlays, because
+/// redb writes to a file when it opens it.
 pub(crate) fn whose(views: &Disks, options: &Options) -> Result<Identity, OpenError> {
     match (read_header(&*views.log, 0)?, length_of(&*views.state)?) {
-        (None, 0) => Err(corrupt("they are empty: no node was ever born here")),
+        (None, 0) => Err(corrupt(
+            "both files are empty, so no node has ever started on them",
+        )),
         (Some((header, _)), bytes) if bytes == 0 || header.incarnation == 0 => Ok(header.identity),
         _ => {
             let state = State::open(Guard::new().over(views.state.clone()), options)?;
@@ -286,7 +302,7 @@ pub(crate) fn whose(views: &Disks, options: &Options) -> Result<Identity, OpenEr
     }
 }
 
-/// Compares what a file says with whom it should belong to.
+/// Checks that the cluster and node IDs found in a file are the expected ones.
 pub(crate) fn check_identity(found: Identity, expected: Identity) -> Result<(), OpenError> {
     if found.cluster != expected.cluster {
         return Err(OpenError::OtherCluster {

@@ -1,4 +1,9 @@
-//! Opening a store: what a crash left, what the groups were. Halts on what can not be a torn tail.
+//! Rebuilds the in-memory state of a store from its last checkpoint and its log.
+//!
+//! Recovery loads the group rows, the cold entries and the tombstones from the state file. It then replays
+//! every log record from the tail onward. The first record that does not verify is normally a write that a
+//! crash tore, and the log ends there. If there is evidence that the record was acknowledged, the store is
+//! damaged and recovery fails. See section 5 of `DESIGN.md`.
 
 use super::pair::{Pair, identity_row, write_tables};
 use crate::database::order::each_row;
@@ -31,7 +36,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// What a start found, before it counts as one.
+/// The recovered state of a store, before the start is recorded on disk.
 pub(crate) struct Recovery {
     memories: Vec<WorkerMemtables>,
     runs: Runs,
@@ -44,7 +49,7 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    /// Opens both files and reads the log.
+    /// Opens both files, loads the last checkpoint and replays the log.
     pub(crate) fn find(disks: &Disks, identity: Identity, options: &Options) -> Result<Recovery, OpenError> {
         let mut pair = Pair::open(disks, identity, options)?;
         let header = pair.log.header();
@@ -60,7 +65,8 @@ impl Recovery {
         let (mut index, ring, groups) = scan.finish()?;
         let merge_work = MergeWork::at_start(&mut index, &rows, header.incarnation + 1);
         if pair.remembered.is_format_1() {
-            // From here on that version refuses the file: it would take it for one without a log.
+            // Upgrade the identity row, so that the version that wrote format 1 rejects the file. That
+            // version would otherwise assume that the store has no log.
             pair.remembered.commits = 1;
             write_tables(&pair.database, &pair.remembered)?;
         }
@@ -76,17 +82,19 @@ impl Recovery {
         })
     }
 
-    /// The last stop was a clean one.
+    /// Returns `true` if the last shutdown was clean.
     pub(crate) fn was_closed(&self) -> bool {
         self.pair.log.header().is_closed
     }
 
-    /// Whether the options ask for a ring of another size, and what the log holds leaves room in that.
+    /// Returns `true` if the log should be resized now: `options` asks for a different ring size, and the
+    /// live records fill at most half of that size.
     pub(crate) fn wants_ring_of(&self, options: &Options) -> bool {
         options.ring_bytes != self.ring.capacity() && self.ring.used() <= options.ring_bytes / 2
     }
 
-    /// The sizes that `move_log` gives a log: those asked for, or enough for what it holds.
+    /// Returns the options with which `move_log` sizes the new log. They are the requested ones, with a
+    /// larger ring if the live records need it.
     pub(crate) fn next_sizes(&self, options: &Options) -> Options {
         let least = self.ring.capacity().min(2 * self.ring.used());
         match least <= options.ring_bytes {
@@ -95,7 +103,7 @@ impl Recovery {
         }
     }
 
-    /// Makes a new log of the records from the tail on, and closes both files.
+    /// Copies the records from the tail onward into a new log on `to`, and closes both files.
     pub(crate) fn move_log(self, to: Arc<dyn Disk>, options: &Options) -> Result<(), OpenError> {
         let new = Header::first(&self.pair.remembered, &self.next_sizes(options));
         let header = Header {
@@ -111,7 +119,8 @@ impl Recovery {
         closed.map_err(|source| io_error("close the state file", source))
     }
 
-    /// Counts this start, durably, before anything can be said; and makes the ring usable.
+    /// Prepares the ring for writing, makes the new incarnation durable, and constructs the engine. The
+    /// incarnation must be durable before the node sends any message.
     pub(crate) fn begin(mut self, mut options: Options) -> Result<(Engine, Vec<RestoredGroup>), OpenError> {
         let log = &self.pair.log;
         log.allocate();
@@ -120,12 +129,13 @@ impl Recovery {
             filled.map_err(|source| io_error("fill the log's first segment", source))?;
             self.ring.grow(log.header().ready_bytes());
         }
-        // It fails, too, if a write did whose error redb dropped.
+        // This update also fails if redb ignored the error of an earlier write.
         log.update(|header| (header.incarnation, header.is_closed) = (header.incarnation + 1, false))
-            .map_err(|source| io_error("count this start", source))?;
+            .map_err(|source| io_error("record this start in the log's header", source))?;
         let header = log.header();
         self.pair.remember_start(header.incarnation)?;
-        // Restarts alone never move the tail, and a smaller ring waits for that.
+        // Request checkpoints if the log is long. Restarts alone never move the tail, and the ring cannot
+        // shrink until it has moved.
         let is_long = self.ring.used() >= options.ring_bytes.min(self.ring.capacity()) / CUT_SHARE;
         (options.ring_bytes, options.segment_bytes) = (self.ring.capacity(), header.segment_bytes);
         let engine = Engine::new(Parts {
@@ -151,13 +161,15 @@ impl Recovery {
 
 fn older_state(record: u64) -> OpenError {
     OpenError::Corrupt(format!(
-        "the state file is older than the log: log record {record} was written beside a later one"
+        "the state file is older than the log: log record {record} depends on a commit that the state file \
+         lacks"
     ))
 }
 
 fn older_log(missing: u64, reflected: u64) -> OpenError {
     OpenError::Corrupt(format!(
-        "log record {missing} is unreadable, or the log is older than the state file: a checkpoint reflects the records before {reflected}"
+        "log record {missing} is unreadable, or the log is older than the state file: the last checkpoint \
+         includes all records before {reflected}"
     ))
 }
 
@@ -180,7 +192,8 @@ fn open_memories(
     Ok(memories)
 }
 
-/// The group that must be replayed before this one; itself, if none.
+/// Returns the oldest ancestor, through splits, that must be replayed before `group`. Returns `group` itself
+/// if there is none.
 fn elder(groups: &BTreeMap<GroupId, FoundGroup>, group: GroupId) -> GroupId {
     let mut elder = group;
     while let Some(split) = groups.get(&elder).and_then(|found| found.log.parent) {
@@ -189,35 +202,35 @@ fn elder(groups: &BTreeMap<GroupId, FoundGroup>, group: GroupId) -> GroupId {
     elder
 }
 
-/// A group while it is put together.
+/// A group whose log is being rebuilt during recovery.
 struct FoundGroup {
     log: GroupLog,
-    /// The live entries, from `log.truncated` on.
+    /// The live entries, which follow `log.truncated`.
     entries: VecDeque<Entry>,
 }
 
-/// The walk over the ring.
+/// The state of the replay of the log ring.
 struct Scan<'a> {
     file: &'a LogFile,
     header: &'a Header,
     ring: Ring,
     tail: Position,
-    /// See `IdentityRow::reflected`.
+    /// The first record that the last checkpoint does not include. See `IdentityRow::reflected`.
     reflected: u64,
-    /// See `IdentityRow::commits`.
+    /// The number of commits of the state file. See `IdentityRow::commits`.
     commits: u64,
-    /// See `IdentityRow::stopped_at`.
+    /// The end of the log at the last clean shutdown. See `IdentityRow::stopped_at`.
     stopped_at: u64,
-    /// Where the next record is expected.
+    /// The expected position of the next record.
     at: Position,
     incarnation: u64,
     groups: BTreeMap<GroupId, FoundGroup>,
     lifecycle: Lifecycle,
-    /// What the rows in redb map.
+    /// The key ranges and slots that the group rows in the state file refer to.
     rows: Vec<Piece>,
 }
 
-/// A record as found in the ring.
+/// A verified record that was read from the ring.
 struct FoundRecord {
     offset: u64,
     header: RecordHeader,
@@ -228,7 +241,8 @@ impl<'a> Scan<'a> {
     fn new(file: &'a LogFile, header: &'a Header, remembered: &IdentityRow) -> Result<Scan<'a>, OpenError> {
         let tail = match remembered.tail.sequence.cmp(&header.first.sequence) {
             Ordering::Less => return Err(older_state(header.first.sequence)),
-            // In a log that was moved, the same record is at a new place.
+            // If the log was resized or converted, its first record has a new offset, which only its header
+            // has.
             Ordering::Equal => header.first,
             Ordering::Greater => remembered.tail,
         };
@@ -251,7 +265,7 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// Starts from the rows, the cold entries and the tombstones.
+    /// Loads the group rows, the cold entries and the tombstones from the state file.
     fn load(&mut self, transaction: &ReadTransaction) -> Result<(), OpenError> {
         self.load_rows(transaction)
             .and_then(|()| self.load_cold(transaction))
@@ -290,7 +304,7 @@ impl<'a> Scan<'a> {
             let found = self
                 .groups
                 .get_mut(&group)
-                .ok_or(Malformed("a cold entry of no group"))?;
+                .ok_or(Malformed("the cold table has an entry of an unknown group"))?;
             found.push(entry, EntryLocation::COLD)?;
             let first = found.log.cold.map_or(index, |(first, _)| first);
             found.log.cold = Some((first, index));
@@ -302,7 +316,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Replays every record from the tail on.
+    /// Replays every record from the tail onward.
     fn run(&mut self) -> Result<(), OpenError> {
         while let Some(record) = self.next_record()? {
             if record.header.commits > self.commits {
@@ -325,7 +339,8 @@ impl<'a> Scan<'a> {
         self.check_torn_tail()
     }
 
-    /// The record with the expected number: where the last one ended, or at the ring's start.
+    /// Reads the next record, which is either directly after the previous one or at the start of the ring.
+    /// Returns `None` if neither place has a valid record with the expected number.
     fn next_record(&self) -> Result<Option<FoundRecord>, OpenError> {
         for offset in [self.at.offset, 0] {
             let found = self
@@ -367,8 +382,11 @@ impl<'a> Scan<'a> {
         Ok(RecordHeader::decode(&block, self.header.salt))
     }
 
-    /// One write is outstanding at a time: behind a torn record there is none with a larger number. If there is, or if
-    /// a checkpoint reflects it, what looks torn was acknowledged once.
+    /// Checks that the first invalid record can be a torn write, not the loss of acknowledged data.
+    ///
+    /// Only one write is in flight at a time, so no record with a higher number can follow a torn one. The
+    /// record was acknowledged if such a record exists, if a checkpoint includes it, or if the log was longer
+    /// at the last clean shutdown.
     fn check_torn_tail(&self) -> Result<(), OpenError> {
         let mut follower = None;
         for start in [self.at.offset, 0] {
@@ -397,7 +415,8 @@ impl<'a> Scan<'a> {
         }
         if self.at.sequence < self.stopped_at {
             return Err(OpenError::Corrupt(format!(
-                "log record {} is unreadable, or the log is older than the state file: it had {} records when the node stopped",
+                "log record {} is unreadable, or the log is older than the state file: the log ended at \
+                 record {} when the node stopped",
                 self.at.sequence,
                 self.stopped_at - 1
             )));
@@ -409,7 +428,7 @@ impl<'a> Scan<'a> {
         for (number, op) in parse(payload)?.into_iter().enumerate() {
             let id = OpId {
                 sequence: at.sequence,
-                number: u32::try_from(number).map_err(|_| Malformed("too many ops"))?,
+                number: u32::try_from(number).map_err(|_| Malformed("too many operations"))?,
             };
             match op {
                 Op::Event(Event::Born(born)) => self.replay_birth(&born, id)?,
@@ -421,7 +440,8 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// A birth is history once the group has a row, or was born again; and a tombstone may forbid it.
+    /// Replays the creation of a replica. The replica is not created if a tombstone forbids it, if it already
+    /// has a group row, or if a later replica has replaced it (L5).
     fn replay_birth(&mut self, born: &BirthEvent, id: OpId) -> Result<(), Malformed> {
         let birth = &born.birth;
         if self.lifecycle.is_forbidden(birth.group, birth.replica) {
@@ -448,12 +468,12 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// The parent is replayed past the split: its child's state comes from there.
+    /// Raises the parent's commit index to the split entry, so that the parent is replayed past the split.
+    /// That replay produces the child's state.
     fn mark_parent(&mut self, split: Split) -> Result<(), Malformed> {
-        let parent = self
-            .groups
-            .get_mut(&split.parent)
-            .ok_or(Malformed("a birth without the parent that it needs"))?;
+        let parent = self.groups.get_mut(&split.parent).ok_or(Malformed(
+            "a split creates a replica whose parent group does not exist",
+        ))?;
         parent.log.mark(None, split.at);
         Ok(())
     }
@@ -468,7 +488,8 @@ impl<'a> Scan<'a> {
         let Some(found) = self.live(group, replica)? else {
             return Ok(());
         };
-        // At and before the op that the log began with, the row tells what became of it.
+        // Skip an install at or before the operation that began the current log, because the group row
+        // already includes its outcome (L2).
         if id > found.log.began && is_progress(&found.log, snapshot) {
             let log = GroupLog::installed(installed, id, &found.log);
             let before = std::mem::replace(&mut found.log, log);
@@ -488,7 +509,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The replica that an op speaks of. `None`: it is gone, the op is history.
+    /// Returns the replica that a log operation refers to. Returns `None` if that replica was removed or
+    /// replaced, so the operation is obsolete.
     fn live(&mut self, group: GroupId, replica: ReplicaId) -> Result<Option<&mut FoundGroup>, Malformed> {
         if self.lifecycle.is_forbidden(group, replica) {
             return Ok(None);
@@ -496,11 +518,13 @@ impl<'a> Scan<'a> {
         let found = self
             .groups
             .get_mut(&group)
-            .ok_or(Malformed("an op of a group that was not born"))?;
+            .ok_or(Malformed("an operation refers to a group that was never created"))?;
         match replica.cmp(&found.log.replica) {
             Ordering::Less => Ok(None),
             Ordering::Equal => Ok(Some(found)),
-            Ordering::Greater => Err(Malformed("an op of a replica that was not born")),
+            Ordering::Greater => Err(Malformed(
+                "an operation refers to a replica that was never created",
+            )),
         }
     }
 
@@ -510,7 +534,7 @@ impl<'a> Scan<'a> {
             return Ok(());
         };
         if id < found.log.began {
-            return Ok(()); // of the log that an install or a birth replaced
+            return Ok(()); // The write belongs to a log that an install or a replica creation has replaced.
         }
         found.log.mark(write.hard_state, write.commit);
         let Some((first, _, _)) = write.entries.first() else {
@@ -527,7 +551,7 @@ impl<'a> Scan<'a> {
         for (index, offset, bytes) in &write.entries {
             let entry = read_entry(write.group, *index, bytes)?;
             if *index >= from {
-                let length = u32::try_from(bytes.len()).map_err(|_| Malformed("an entry's length"))?;
+                let length = u32::try_from(bytes.len()).map_err(|_| Malformed("an entry is too long"))?;
                 let placed = EntryLocation::in_ring(at.sequence, at.offset + u64::from(*offset), length);
                 found.push(entry, placed)?;
             }
@@ -578,7 +602,7 @@ impl FoundGroup {
         let log = &mut self.log;
         if log.applied.index > log.last() {
             return Err(OpenError::Corrupt(format!(
-                "{group} has applied {}, its log ends at {}",
+                "{group} has applied entry {}, but its log ends at index {}",
                 log.applied,
                 log.last()
             )));

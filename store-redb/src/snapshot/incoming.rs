@@ -1,9 +1,13 @@
-//! Snapshots on their way in: rows are staged, durably and in bounded pieces, into a slot that nobody maps. An install
-//! in the log then makes the slot a group's. The merge thread writes staged rows, also in the middle of a merge.
+//! Receives snapshots by staging their rows in the state file.
 //!
-//! A snapshot must normally leave enough disk space for clients to go on writing. It may use the reserve, however, as long as
-//! it is no larger than the state that it replaces. A follower with a full disk rejects the writes that precede the deletes in
-//! its leader's log, so such a snapshot is the only way for the deletes to reach it.
+//! Rows are written durably, in pieces of bounded size, to a slot that no group uses. An install record in
+//! the log then assigns the slot to a group. The merge thread writes the staged rows, and interrupts a merge
+//! to do so.
+//!
+//! A snapshot must normally leave enough disk space for clients to continue writing. It may use the reserve,
+//! however, as long as it is no larger than the state that it replaces. A follower with a full disk rejects
+//! the writes that precede the deletes in its leader's log, so such a snapshot is the only way for the
+//! deletes to reach it.
 
 use crate::engine::Engine;
 use crate::locks::lock;
@@ -13,8 +17,10 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-/// A snapshot that is being staged. Dropped before [`Staging::hand_over`], it is abandoned and its rows are deleted;
-/// so it is at the next start unless a durable install used it.
+/// An incoming snapshot whose rows are being written to the store.
+///
+/// Dropping it before [`Staging::hand_over`] abandons the snapshot and deletes its rows. The next start also
+/// deletes them, unless a durable install has used the snapshot.
 pub struct Staging {
     engine: Arc<Engine>,
     id: StagingId,
@@ -22,7 +28,10 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// Returns `None` if too many snapshots are being staged, or if disk space is short and the snapshot replaces no state.
+    /// Starts to stage a snapshot. `replaced` is the group whose state it replaces, if that is known.
+    ///
+    /// Returns `None` if too many snapshots are being staged, if disk space is short and the snapshot
+    /// replaces no state, or if a snapshot recently did not fit on the disk.
     pub(crate) fn begin(engine: Arc<Engine>, replaced: Option<GroupId>) -> Option<Staging> {
         let is_short = engine.disk_space() != Space::Ample;
         // Without a pause, a snapshot that is too large would fill the disk again and again.
@@ -39,37 +48,48 @@ impl Staging {
         })
     }
 
-    /// Queues a piece of the snapshot, in any order of keys; of equal keys the last one counts. Gives the rows back
-    /// when too much is waiting for redb: [`Staging::wait_for_room`].
+    /// Queues a piece of the snapshot for writing. Keys may come in any order. If a key occurs more than
+    /// once, the last value wins.
+    ///
+    /// # Errors
+    ///
+    /// Returns the rows if the write queue is full. Call [`Staging::wait_for_room`], and offer them again.
     pub fn offer(&mut self, rows: Rows) -> Result<(), Rows> {
         lock(&self.engine.snapshots.stagings).offer(self.id, rows)?;
         self.engine.wake_upkeep();
         Ok(())
     }
 
-    /// Returns `true` if the snapshot did not fit on the disk. Further rows are discarded, and it never becomes durable.
+    /// Returns `true` if the snapshot did not fit on the disk. Further rows are discarded, and it never
+    /// becomes durable.
     pub fn has_overflowed(&self) -> bool {
         lock(&self.engine.snapshots.stagings).open[&self.id].has_overflowed
     }
 
-    /// Blocks until another piece would be taken, or the store stops.
+    /// Blocks until the write queue can accept another piece, or the store stops.
     pub fn wait_for_room(&self) {
         self.wait_while(|stagings| !stagings.has_room());
     }
 
-    /// True when every row that was offered is durable.
+    /// Returns `true` if every row that was offered is durable.
     pub fn is_durable(&self) -> bool {
         lock(&self.engine.snapshots.stagings).is_durable(self.id)
     }
 
-    /// Blocks until every row that was offered is durable. Returns `false` if the store stops, or if the rows do not fit on the disk.
+    /// Blocks until every row that was offered is durable. Returns `false` if the store stops, or if the rows
+    /// do not fit on the disk.
     #[must_use]
     pub fn wait_until_durable(&self) -> bool {
         self.wait_while(|stagings| stagings.open[&self.id].pieces > 0);
         self.is_durable()
     }
 
-    /// The snapshot is complete and durable: an install in a batch of this process run may name it, once.
+    /// Completes the snapshot, and returns the ID with which a log batch can install it. The ID can be used
+    /// once, and is not valid after a restart.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the snapshot is not durable. See [`Staging::wait_until_durable`].
     pub fn hand_over(mut self) -> StagingId {
         lock(&self.engine.snapshots.stagings).hand_over(self.id);
         self.is_handed_over = true;
@@ -93,17 +113,17 @@ impl Staging {
     }
 }
 
-/// For bugs that tests seed.
+/// Hooks with which tests inject bugs.
 #[cfg(any(test, feature = "testing"))]
 impl Staging {
-    /// Takes it for durable, whether it is or not.
+    /// Marks the snapshot as durable, even if it is not.
     pub(crate) fn believe(&self) {
         if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
             stage.pieces = 0;
         }
     }
 
-    /// Stages into another slot.
+    /// Writes all further rows to `slot` instead of the snapshot's own slot.
     pub(crate) fn redirect(&self, slot: crate::format::slot::Slot) {
         if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
             stage.slot = slot;

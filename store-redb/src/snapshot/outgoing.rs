@@ -1,5 +1,8 @@
-//! Snapshots on their way out: one group's rows as of one checkpoint, in bounded chunks. A reader keeps the extents of its
-//! group from being deleted, so readers are bounded in number and time.
+//! Reads snapshots for sending to other nodes.
+//!
+//! A snapshot holds one group's rows as of one checkpoint, and is read in chunks of bounded size. An open
+//! snapshot keeps the extents of its group from being deleted, so both the number of open snapshots and their
+//! lifetime are limited.
 
 use crate::database::tables::{GROUPS, StorageFailure, group_key, unseal};
 use crate::engine::Engine;
@@ -15,23 +18,26 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// Why a snapshot can not be read now.
+/// The reason why a snapshot cannot be opened at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSnapshot {
-    /// The group has no row, or its row is older than its log: a checkpoint, which is now wanted, brings one.
+    /// No checkpoint holds the group, or its checkpointed state is older than the start of its log. The store
+    /// has requested a checkpoint, so a later attempt can succeed.
     #[error("no checkpoint holds the group yet")]
     NotYet,
-    /// As many as may be are being read.
+    /// The maximum number of snapshots is already open.
     #[error("too many snapshots are being read")]
     TooMany,
 }
 
-/// The snapshot was read for too long, or the store needs its room: begin again.
+/// The error for a snapshot that was aborted, because it was open for too long or the store needs its disk
+/// space. Open a new snapshot to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the snapshot was aborted: it was read for too long")]
+#[error("the snapshot was aborted, because it was open for too long or the store needs its disk space")]
 pub struct Aborted;
 
-/// A group's rows as of its row. Ends when dropped.
+/// An open snapshot of one group's rows, as of the last checkpoint. Dropping it releases the stored data that
+/// it pins.
 pub struct Snapshot {
     engine: Arc<Engine>,
     reader: Arc<Reader>,
@@ -42,7 +48,7 @@ pub struct Snapshot {
 impl Snapshot {
     pub(crate) fn begin(engine: &Arc<Engine>, group: GroupId) -> Result<Snapshot, NoSnapshot> {
         let reader = {
-            // Read and registered under one lock, so that their number holds.
+            // Check the limit and register the reader under one lock, so that the limit cannot be exceeded.
             let mut readers = lock(&engine.snapshots.readers);
             readers.open.retain(|reader| reader.strong_count() > 0);
             if readers.open.len() >= SNAPSHOTS_MAX {
@@ -67,32 +73,38 @@ impl Snapshot {
         })
     }
 
-    /// The last entry that the rows reflect.
+    /// Returns the last log entry that the snapshot includes.
     pub fn applied(&self) -> EntryId {
         self.row.applied
     }
 
-    /// The replica whose state this is.
+    /// Returns the ID of the replica whose state the snapshot holds.
     pub fn replica(&self) -> ReplicaId {
         self.row.replica
     }
 
-    /// The membership as of `applied`.
+    /// Returns the group's membership as of [`Snapshot::applied`].
     #[expect(
         clippy::misnamed_getters,
-        reason = "of the two memberships of a row this is the one meant"
+        reason = "a group row has two memberships, and a snapshot needs the applied one"
     )]
     pub fn membership(&self) -> &Membership {
         &self.row.applied_membership
     }
 
-    /// The descriptor as of `applied`; opaque here.
+    /// Returns the group's descriptor as of [`Snapshot::applied`]. The store does not interpret it.
     pub fn descriptor(&self) -> &Bytes {
         &self.row.descriptor
     }
 
-    /// The next rows, in key order: as many as have `bytes_max` bytes of keys and values together, but at least one.
-    /// Empty at the end.
+    /// Returns the next rows in key order, or no rows at the end of the snapshot.
+    ///
+    /// The keys and values total at most `bytes_max` bytes, unless the first row alone is larger.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Aborted`] if the snapshot has been open for too long, if the store needs its disk space, or
+    /// if the store is stopping.
     pub fn next_rows(&mut self, bytes_max: usize) -> Result<Rows, Aborted> {
         if self.reader.begun.elapsed() >= self.engine.options.snapshot_time {
             self.reader.abort();
@@ -104,7 +116,7 @@ impl Snapshot {
             let row = match rest.next_row(&self.engine.runs) {
                 Ok(Some(row)) => row,
                 Ok(None) => return Ok(rows),
-                // A stop closes redb, and does not wait for the senders of snapshots.
+                // A shutdown closes redb without waiting for snapshot senders, so this error is expected.
                 Err(_) if self.engine.is_stopping() => return Err(Aborted),
                 Err(broken) => self.engine.broken("read a snapshot", broken),
             };
@@ -124,7 +136,8 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// The group's row and the rows of its state, as of the last durable commit.
+/// Returns a reader for the group's data, and its group row, both as of the last durable commit. Returns
+/// `None` if the group has no row.
 fn read_row(engine: &Engine, group: GroupId) -> Result<Option<(Arc<Reader>, Row)>, StorageFailure> {
     let view = engine.runs.view()?;
     let key = group_key(group);

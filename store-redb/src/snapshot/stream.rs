@@ -1,11 +1,14 @@
-//! Snapshots as a run of bytes: a group's rows on their way out, in pieces, and on their way into a staging. Both ends
-//! hold one piece and the largest row, whatever the snapshot's size.
+//! Encodes a snapshot as a byte stream, and decodes such a stream into a staged snapshot.
+//!
+//! The stream is a sequence of rows, and may be cut into pieces at any byte. Each end holds at most one piece
+//! and the largest row in memory, whatever the size of the snapshot.
 //!
 //! ```text
-//! row = key bytes, u32 LE | value bytes, u32 LE | key | value;  rows follow each other, pieces end anywhere
+//! row = key length (u32 LE) | value length (u32 LE) | key | value
 //! ```
 //!
-//! Nothing here is checked against damage: the store verifies rows as it reads them, the transport what it carries.
+//! The stream has no checksums. The store verifies rows as it reads them, and the transport protects them in
+//! transit.
 
 use super::incoming::Staging;
 use super::outgoing::Snapshot;
@@ -22,11 +25,12 @@ use multiraft::{
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-/// What is sent at a time. Less may be sent to any node, more to none.
+/// The size of the pieces that are sent. Every node accepts smaller pieces, but none accepts larger ones.
 const PIECE_BYTES: usize = BULK_PIECE_BYTES_MAX;
 const ROW_HEADER_BYTES: usize = 8;
 
-/// Reads one group's rows. Opened by whoever sends it, on its thread: a worker only makes it.
+/// Encodes one group's snapshot as a byte stream. A worker only constructs the reader, and the sender opens
+/// it on its own thread.
 pub(crate) struct Reader {
     engine: Arc<Engine>,
     group: GroupId,
@@ -44,7 +48,7 @@ impl Reader {
         }
     }
 
-    /// Reads on until there is a piece, or nothing more.
+    /// Encodes rows into the buffer until it holds a full piece or the snapshot has no more rows.
     fn fill(&mut self) -> Result<(), String> {
         while self.buffer.len() < PIECE_BYTES
             && let Some(snapshot) = &mut self.open
@@ -85,7 +89,9 @@ impl SnapshotReader for Reader {
 fn put_row(out: &mut BytesMut, key: &[u8], value: &[u8]) -> Result<(), String> {
     let bytes = key.len() + value.len();
     if bytes > STREAMED_ROW_BYTES_MAX {
-        return Err(format!("a row of {bytes} bytes"));
+        return Err(format!(
+            "a snapshot row is too large: {bytes} bytes, but the limit is {STREAMED_ROW_BYTES_MAX} bytes"
+        ));
     }
     out.reserve(ROW_HEADER_BYTES + bytes);
     for length in [key.len(), value.len()] {
@@ -96,20 +102,23 @@ fn put_row(out: &mut BytesMut, key: &[u8], value: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// The first row of the buffer, if it is all there.
+/// Removes the first row from `buffer` and returns it. Returns `None` if the row is incomplete.
 fn take_row(buffer: &mut BytesMut) -> Result<Option<(Bytes, Bytes)>, String> {
     let Some(mut header) = buffer.get(..ROW_HEADER_BYTES) else {
         return Ok(None);
     };
     let (key, value) = (header.get_u32_le() as usize, header.get_u32_le() as usize);
     if key.saturating_add(value) > STREAMED_ROW_BYTES_MAX {
-        return Err(format!("a row of {key} and {value} bytes"));
+        return Err(format!(
+            "a snapshot row is too large: its key has {key} bytes and its value {value} bytes, but the limit \
+             is {STREAMED_ROW_BYTES_MAX} bytes in total"
+        ));
     }
     if buffer.len() < ROW_HEADER_BYTES + key + value {
         return Ok(None);
     }
     buffer.advance(ROW_HEADER_BYTES);
-    // Copied: a slice would keep the whole buffer while it waits for redb.
+    // Copy the row, because a slice would keep the whole buffer allocated until the row is written to redb.
     let (key, value) = (buffer.split_to(key), buffer.split_to(value));
     Ok(Some((
         Bytes::copy_from_slice(&key),
@@ -117,8 +126,10 @@ fn take_row(buffer: &mut BytesMut) -> Result<Option<(Bytes, Bytes)>, String> {
     )))
 }
 
-/// Where snapshots come into a store. Whoever keeps it (a network, which the store's own sinks lead to) does not keep the
-/// store open.
+/// The handle through which the network stages incoming snapshots.
+///
+/// It holds a weak reference, because the store's completion sinks refer to the network. A strong reference
+/// would form a cycle that keeps the store open.
 pub(crate) struct StagingHandle(pub(crate) Weak<Engine>);
 
 impl SnapshotStaging for StagingHandle {
@@ -152,21 +163,21 @@ impl StagingHandle {
 struct Writer {
     engine: Arc<Engine>,
     staging: Staging,
-    /// The beginning of a row.
+    /// The received bytes of a row that is not complete yet.
     buffer: BytesMut,
-    /// Whole rows, not yet offered.
+    /// The complete rows that have not been passed to the store yet.
     rows: Rows,
     bytes: usize,
 }
 
 impl Writer {
-    /// Hands the rows to the store, when it has room.
+    /// Passes the collected rows to the store. Blocks while its write queue is full.
     fn offer(&mut self) -> Result<(), String> {
         self.bytes = 0;
         let mut rows = std::mem::take(&mut self.rows);
         while let Err(back) = self.staging.offer(rows) {
             if self.engine.is_stopping() {
-                return Err("the store stops".to_owned());
+                return Err("the store is shutting down".to_owned());
             }
             rows = back;
             self.staging.wait_for_room();
@@ -197,19 +208,21 @@ impl SnapshotWriter for Writer {
 
     fn finish(mut self: Box<Self>) -> Result<Box<dyn Staged>, String> {
         if !self.buffer.is_empty() {
-            return Err("it ends in the middle of a row".to_owned());
+            return Err("the snapshot ends in the middle of a row".to_owned());
         }
         if !self.rows.is_empty() {
             self.offer()?;
         }
         match self.staging.wait_until_durable() {
             true => Ok(Box::new(StagedSnapshot(self.staging))),
-            false => self.check_space().and(Err("the store stops".to_owned())),
+            false => self
+                .check_space()
+                .and(Err("the store is shutting down".to_owned())),
         }
     }
 }
 
-/// Staged and durable.
+/// A snapshot whose rows are all durable, and that is ready to be installed.
 #[derive(Debug)]
 struct StagedSnapshot(Staging);
 
@@ -229,7 +242,8 @@ impl fmt::Debug for Reader {
 mod tests {
     use super::*;
 
-    /// Every way to cut the bytes gives the same rows; a row that could not be held is refused by its header.
+    /// The stream decodes to the same rows wherever it is cut. A row that is too large is rejected as soon as
+    /// its header arrives.
     #[test]
     fn rows_survive_any_cut_of_their_bytes() {
         let rows: Rows = [("a", "1"), ("", ""), ("key", ""), ("b", "a longer value")]

@@ -1,4 +1,5 @@
-//! The two files in a real directory: what lies there, what is converted or resized, and which pairs are refused.
+//! Tests the store's files in a real directory: their names, format conversion, log resizing, and the
+//! rejection of files that do not belong together.
 
 use super::format::{fixture, unpack};
 use super::node::{Node, put, replica};
@@ -49,7 +50,8 @@ fn names(directory: &Path) -> Vec<String> {
     names
 }
 
-/// Why a start is refused; it leaves no file behind, and a look says the same.
+/// Returns the reason why opening the store fails. Also checks that the attempt creates no file, and that
+/// offline inspection fails too.
 fn refusal(directory: &Path) -> String {
     let before = names(directory);
     let Err(OpenError::Corrupt(why)) = open(directory, sizes()) else {
@@ -147,7 +149,7 @@ fn a_log_of_another_node_or_store_is_refused_and_another_file_is_left_alone() {
     let log = directory.path().join("log");
     for (node, expected) in [
         (IDENTITY.node, "another state file"),
-        (NodeId(8), "that of node 8"),
+        (NodeId(8), "belongs to node 8"),
     ] {
         let other = tempfile::tempdir().unwrap();
         let files = Files::in_directory(other.path());
@@ -243,7 +245,8 @@ fn a_start_gives_the_log_the_size_that_is_asked_for_if_what_it_holds_fits() {
     let (directory, mut node) = founded();
     let (small, large) = (sizes().ring_bytes, 4 * sizes().ring_bytes);
     let mut keys = 0;
-    // The first ring is lapped; the last one holds more than half of a small one.
+    // The first round wraps around the ring. In the last, the log holds more than half of a small ring, so it
+    // cannot shrink.
     for (writes, is_checkpointed, asked, expected) in [
         (75, true, large, large),
         (20, true, small, small),
@@ -274,7 +277,7 @@ fn a_start_gives_the_log_the_size_that_is_asked_for_if_what_it_holds_fits() {
     }
 }
 
-/// The fixture, as a sparse file.
+/// Writes the format 1 fixture to `path`, as a sparse file.
 fn put_format_1(path: &Path) {
     let disk = unpack(&fs::read(fixture("format-1.pack")).unwrap());
     let file = fs::File::create(path).unwrap();
@@ -312,7 +315,8 @@ fn a_node_file_of_format_1_becomes_the_state_file_where_it_lies() {
             "it is left as it was"
         );
         if was_named {
-            // A crash came between the new name and the signpost.
+            // Simulate a crash after the state file got its new name, but before the signpost replaced the
+            // old one.
             drop(open(directory.path(), sizes()).unwrap());
             fs::remove_file(&former).unwrap();
             fs::hard_link(&files.state, &former).unwrap();
@@ -323,15 +327,16 @@ fn a_node_file_of_format_1_becomes_the_state_file_where_it_lies() {
         assert!(state.ino() == inode && state.len() < 16 << 20 && state.nlink() == 1);
         assert_eq!(files.unconverted(), None);
 
-        // A backup from before is put there: beside the state, and in its place.
+        // Restore a format 1 backup, first next to the state file and then instead of it.
         put_format_1(&former);
-        assert!(refusal(directory.path()).contains("is not the signpost"));
+        assert!(refusal(directory.path()).contains("is not the placeholder file"));
         fs::remove_file(&files.state).unwrap();
         assert!(refusal(directory.path()).contains("the state file is older"));
     }
 }
 
-/// A node with so many rows in memory that are in no entry: a start finds them only if a checkpoint was written.
+/// Adds `rows` rows to the node's memtable without log entries, so a restart finds them only if a checkpoint
+/// was written.
 fn holding(mut node: Node, rows: u64) -> Node {
     for row in 0..rows {
         node.state

@@ -1,4 +1,5 @@
-//! Real files: locks, identities, formats, bit flips, and what stock redb makes of them.
+//! Tests the store's files: locking, identity checks, formats, bit flips, and opening the state file with
+//! plain redb.
 
 use super::world::{IDENTITY, Model, World, command, options};
 use crate::limits::BLOCK_BYTES;
@@ -11,7 +12,7 @@ use redb::{ReadableDatabase, ReadableTableMetadata};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The files that `Store::open` makes.
+/// Returns a scripted node on the real files that `Store::open` creates at `path`.
 fn world_at(path: &Path, model: Model) -> World {
     let opened = Store::open(path, IDENTITY, options(WORKERS)).unwrap();
     World::of(opened, model)
@@ -135,13 +136,14 @@ fn every_start_has_its_own_incarnation_and_the_file_keeps_its_uuid() {
     assert!(uuids.iter().all(|uuid| *uuid == uuids[0]));
 }
 
-/// Whoever heard a number of this file knows an older copy by it.
+/// The number of the last record must never decrease, because peers use it to detect an older copy of the
+/// store.
 #[test]
 fn the_number_of_the_last_record_never_goes_back() {
     let (mut disk, mut model, mut told) = (Arc::new(SimDisk::new()), Model::new(3), 0);
     for life in 0..6 {
         let script = Script {
-            members_one_in: 0, // a clean stop behind a change keeps the log
+            members_one_in: 0, // A membership change would make the shutdown skip its final checkpoint.
             ..Script::default()
         };
         let setting = Setting {
@@ -205,7 +207,7 @@ fn a_file_that_is_no_store_is_damage_not_a_failing_disk() {
     assert_eq!(error.code(), 71);
 }
 
-/// A node that writes little: no checkpoint becomes due by itself.
+/// Returns a node that writes so little that no checkpoint is triggered.
 fn frugal(disk: &Arc<SimDisk>) -> World {
     let script = Script {
         value_bytes: 20,
@@ -219,7 +221,8 @@ fn frugal(disk: &Arc<SimDisk>) -> World {
     World::open_with(Arc::clone(disk) as _, Model::new(2), setting).unwrap()
 }
 
-/// A node with a log of several records, killed.
+/// Returns the disk and the model of a killed node whose log has several records, and the log's size in
+/// bytes.
 fn logged() -> (Arc<SimDisk>, Model, u64) {
     let disk = Arc::new(SimDisk::new());
     let mut world = frugal(&disk);
@@ -238,7 +241,7 @@ fn a_flipped_bit_in_an_acknowledged_record_halts_the_node() {
     let (disk, _, used) = logged();
     let mut offset = 20;
     let mut found = 0;
-    // Not in the last record: there it can not be told from a torn tail.
+    // Skip the last record, where damage cannot be distinguished from a torn write.
     while offset < used - 20_000 {
         disk.flip_bit(LOG_RING_AT + offset, 5);
         match Store::open_on(Arc::new(disk.kill()), IDENTITY, options(2)) {
@@ -258,7 +261,8 @@ fn a_flipped_bit_in_an_acknowledged_record_halts_the_node() {
     assert!(found > 30, "{found} flips were found");
 }
 
-/// Behind a record's payload there are zeros up to the block's end; a flip there changes nothing.
+/// Returns `true` if `offset` is in the zero padding between a record's payload and the end of its block. A
+/// bit flip there has no effect.
 fn is_padding(disk: &SimDisk, offset: u64) -> bool {
     let end = offset.next_multiple_of(BLOCK_BYTES);
     let mut rest = vec![0; (end - offset - 1) as usize];
@@ -276,14 +280,14 @@ fn a_torn_last_record_is_dropped() {
         let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(2)).unwrap();
         opened.store.stats().ring_used_bytes
     };
-    // The remains of a write that was never acknowledged.
+    // Simulate a torn write that was never acknowledged.
     torn.write_durable(LOG_RING_AT + position, b"FLR1 and then nothing that matches")
         .unwrap();
     World::open(torn, model).unwrap().check_contents();
     world.step();
 }
 
-/// Where the record with the largest number begins in the ring.
+/// Returns the ring offset of the record with the highest number.
 fn last_record(disk: &SimDisk) -> u64 {
     let ring = 0..options(2).ring_bytes;
     let numbered = ring.step_by(BLOCK_BYTES as usize).filter_map(|offset| {
@@ -309,9 +313,12 @@ fn a_last_record_that_a_checkpoint_reflects_is_not_torn() {
         }
         drop(world.kill());
         disk.flip_bit(LOG_RING_AT + last_record(&disk) + 40, 5);
-        // Its votes and entries were acknowledged; the rows know of them, the log would not.
+        // If a checkpoint includes the record, its votes and entries were acknowledged, so recovery must not
+        // drop it.
         match Store::open_on(disk, IDENTITY, options(2)) {
-            Err(OpenError::Corrupt(what)) => assert!(reflects && what.contains("reflects"), "{what}"),
+            Err(OpenError::Corrupt(what)) => {
+                assert!(reflects && what.contains("checkpoint includes"), "{what}")
+            }
             Err(error) => panic!("{error}"),
             Ok(_) => assert!(!reflects, "a vote may have been forgotten"),
         }

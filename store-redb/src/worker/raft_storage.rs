@@ -1,4 +1,4 @@
-//! One worker's handle to the log: the `RaftStorage` that its turns write to.
+//! Implements `RaftStorage`, through which a worker writes to the log.
 
 use crate::engine::Engine;
 use crate::locks::lock;
@@ -8,8 +8,10 @@ use multiraft::{
 };
 use std::sync::Arc;
 
-/// One worker's log. Everything it is told is queued for the store's threads. A submit after the store began to stop
-/// is dropped and never acknowledged.
+/// One worker's handle to the log.
+///
+/// Writes and fetches are queued for the store's threads, so they do not block. A batch that is submitted
+/// after the store has begun to stop is dropped and never acknowledged.
 #[derive(Debug)]
 pub struct WorkerStorage {
     engine: Arc<Engine>,
@@ -31,7 +33,8 @@ impl RaftStorage for WorkerStorage {
         self.engine.fetch(self.worker, request);
     }
 
-    /// Never beyond what a checkpoint holds.
+    /// Truncates the group's log up to `index`, but never beyond the last entry that a durable checkpoint
+    /// includes.
     fn truncate(&mut self, group: GroupId, index: Index) {
         if let Some(log) = lock(&self.engine.log.index).groups.get_mut(&group) {
             log.truncate(index);

@@ -1,4 +1,7 @@
-//! A scan of one piece of a group: merges the memtables with the stored runs, and steps over known gaps.
+//! Scans a range of a group's keys, by merging the memtables with the stored runs.
+//!
+//! A scan covers one *piece* at a time, which is a key range within one slot. It skips *gaps*, which are
+//! ranges in which earlier scans found only deleted keys.
 
 use crate::database::tables::Head;
 use crate::engine::Engine;
@@ -13,7 +16,8 @@ use bytes::Bytes;
 use std::collections::btree_map;
 use std::ops::{Bound, ControlFlow};
 
-/// After a miss, the load reads this many times what the scan had passed, so a long scan needs few rounds.
+/// The read-ahead factor of a scan. After a cache miss, the load reads this many times the bytes that the
+/// scan had passed, so a long scan needs few retries.
 const LOAD_GROWTH: u64 = 8;
 
 /// The settings and the progress of one scan.
@@ -27,14 +31,15 @@ pub(crate) struct Scan<'s, 'v> {
     pub(crate) passed_bytes: u64,
 }
 
-/// The writes of one memtable that are still to come.
+/// An iterator over the writes in one memtable that the scan has not reached yet.
 struct Writes<'m> {
     next: Option<(&'m Key, &'m Option<Bytes>)>,
     rest: btree_map::Range<'m, Key, Option<Bytes>>,
 }
 
 impl Scan<'_, '_> {
-    /// Visits the keys of `piece`. Fails with the load that would let it go on, if it may not wait for the disk.
+    /// Visits the keys of `piece`. If the scan may not block and misses the cache, the error is the load that
+    /// lets it continue.
     pub(crate) fn piece(
         &mut self,
         memory: &mut WorkerMemtables,
@@ -49,7 +54,7 @@ impl Scan<'_, '_> {
                 break;
             }
         }
-        // The load goes on past the next gap. Otherwise a scan would need one round for each gap.
+        // Extend the load to the end of the piece. Otherwise the scan would need one retry for each gap.
         match (&mut flow, self.direction) {
             (Err(Load::Scan { range, .. }), Direction::Forward) => range.end = KeyRange::of(piece).end,
             (Err(Load::Scan { range, .. }), Direction::Backward) => range.start = KeyRange::of(piece).start,
@@ -118,7 +123,8 @@ impl Scan<'_, '_> {
         writes.collect()
     }
 
-    /// Walks the memtables and the cursor together. `last` is set to the last stored key that the cursor reached.
+    /// Walks the memtables and the cursor together. `last` is set to the last stored key that the cursor
+    /// reached.
     fn merge(
         &mut self,
         mut tables: Vec<Writes<'_>>,
@@ -130,7 +136,7 @@ impl Scan<'_, '_> {
         let mut has_row = cursor.advance(runs)?;
         loop {
             let stored = has_row.then(|| &cursor.key()[SLOT_BYTES..]);
-            // Of equal keys, `min_by` returns the first, which is the newest.
+            // If both memtables have the key, `min_by` returns the first, which is the newer write.
             let written = tables
                 .iter()
                 .filter_map(|table| table.next)
@@ -174,8 +180,9 @@ impl Scan<'_, '_> {
     }
 }
 
-/// Takes a key and its value; says whether the scan goes on.
+/// A scan callback. It receives a key and its value, and returns whether the scan continues.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// Takes a key and the beginning of its value; says whether the scan goes on.
+/// A scan callback. It receives a key with the beginning and the length of its value, and returns whether the
+/// scan continues.
 pub type VisitHeads<'a> = dyn FnMut(&[u8], &Head) -> ControlFlow<()> + 'a;

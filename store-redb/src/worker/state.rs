@@ -1,6 +1,10 @@
-//! The applied state of one worker's groups: memtables over the stored runs. One per worker, used by its state machine.
+//! Provides the key-value interface through which a worker's state machine reads and writes its groups.
 //!
-//! Each read has a form that waits for the disk, and a `try_` form that queues a load instead (`engine/read_pool.rs`).
+//! Writes go to the worker's active memtable. Reads check the active memtable, then the frozen one, and then
+//! the stored runs. A checkpoint later writes the memtables to disk.
+//!
+//! Each read has a form that waits for the disk, and a `try_` form that queues a background read (a *load*)
+//! instead. See `engine/read_pool.rs`.
 
 use super::scan::{Scan, Visit, VisitHeads};
 use crate::database::tables::Head;
@@ -20,7 +24,7 @@ use std::sync::{Arc, MutexGuard};
 
 const WAITS: &str = "a read that may wait never misses";
 
-/// Keys from the first one up to, not including, the second; `None`: to the end.
+/// A key range `(start, end)` that includes `start` and excludes `end`. An `end` of `None` is unbounded.
 pub type KeySpan<'a> = (&'a [u8], Option<&'a [u8]>);
 
 fn spans_of(spans: &[KeySpan<'_>]) -> Vec<Span> {
@@ -31,12 +35,13 @@ fn spans_of(spans: &[KeySpan<'_>]) -> Vec<Span> {
     owned.collect()
 }
 
-/// The name of [`SplitOutcome`] before.
-#[deprecated(note = "it is called SplitOutcome")]
+/// The former name of [`SplitOutcome`].
+#[deprecated(note = "renamed to SplitOutcome")]
 pub type Child = SplitOutcome;
 
-/// The applied state of one worker's groups, ordered bytes to bytes within each group.
-/// A group that was never born is empty.
+/// The applied state of one worker's groups. Each group is an ordered map from byte keys to byte values.
+///
+/// A group that does not exist reads as empty.
 pub struct WorkerState {
     engine: Arc<Engine>,
     worker: usize,
@@ -47,7 +52,7 @@ impl WorkerState {
         WorkerState { engine, worker }
     }
 
-    /// Returns the value of a key.
+    /// Returns the value of a key, or `None` if the key does not exist. May wait for the disk.
     pub fn get(&self, group: GroupId, key: &[u8]) -> Option<Bytes> {
         let found = self.read(group, key, Depth::Whole, Access::Blocking);
         found.expect(WAITS).map(|value| value.bytes)
@@ -61,8 +66,10 @@ impl WorkerState {
     /// Returns the value of a key without waiting for the disk.
     ///
     /// # Errors
-    /// The value is not cached. A load was queued, and the read should be repeated once [`loaded`](Self::loaded) has reached
-    /// it. The cache may have evicted the value again by then, so a caller should fall back to [`get`](Self::get) in the end.
+    ///
+    /// If the value is not cached, queues a background read (a load) and returns its ID. Repeat the read once
+    /// [`loaded`](Self::loaded) has reached that ID. The cache may have evicted the value again by then, so a
+    /// caller should eventually fall back to [`get`](Self::get).
     pub fn try_get(&self, group: GroupId, key: &[u8]) -> Result<Option<Bytes>, LoadId> {
         Ok(self
             .read(group, key, Depth::Whole, Access::CacheOnly)?
@@ -72,18 +79,22 @@ impl WorkerState {
     /// Returns the beginning and the length of a key's value without waiting for the disk.
     ///
     /// # Errors
-    /// The row is not cached. See [`try_get`](Self::try_get).
+    ///
+    /// Returns the ID of a queued load if the row is not cached. See [`try_get`](Self::try_get).
     pub fn try_head(&self, group: GroupId, key: &[u8]) -> Result<Option<Head>, LoadId> {
         self.read(group, key, Depth::Head, Access::CacheOnly)
     }
 
-    /// Returns the newest load that has ended together with all older ones. If this worker has later loads, the store wakes
-    /// it once when the value advances, with a `Completion::Checkpointed` without rows.
+    /// Returns the ID of the newest load that has completed together with all older ones.
+    ///
+    /// If this worker has later loads, the store wakes it once when the value advances, by sending a
+    /// `Completion::Checkpointed` without rows.
     pub fn loaded(&self) -> LoadId {
         self.engine.loaded(self.worker)
     }
 
-    /// Returns `false` while no rows are stored on disk, so that no read can miss.
+    /// Returns `true` if a `try_` read can miss the cache. That is impossible while no rows are stored on
+    /// disk.
     pub fn may_miss(&self) -> bool {
         let shape = self.engine.runs.shape();
         shape.parts > 0 || shape.has_legacy
@@ -98,7 +109,8 @@ impl WorkerState {
         self.resolve(memory, (slot, key), found, (depth, access))
     }
 
-    /// Reads a key from the runs if the memtables do not know it. The memtables are unlocked meanwhile.
+    /// Completes a lookup, by reading the stored runs if the memtables had no write for the key. Releases the
+    /// memtable lock before it reads.
     fn resolve(
         &self,
         memory: MutexGuard<'_, WorkerMemtables>,
@@ -118,19 +130,34 @@ impl WorkerState {
         })
     }
 
-    /// Sets a key. `value` is kept as it is until a checkpoint: a slice of a larger buffer pins that buffer.
+    /// Sets the value of a key.
+    ///
+    /// The store keeps `value` without copying it until the next checkpoint, so a slice of a larger buffer
+    /// keeps that whole buffer allocated.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn put(&mut self, group: GroupId, key: &[u8], value: Bytes) {
         let written = self.engine.memory(self.worker).write(group, key, Some(value));
         self.engine.memtable_grew(written.grown);
     }
 
-    /// Sets a key as `put` does, and returns what `get` would have said before: one search for both.
+    /// Sets a key like [`put`](Self::put), and returns its previous value. One search serves both.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn replace(&mut self, group: GroupId, key: &[u8], value: Bytes) -> Option<Bytes> {
         self.exchange(group, key, value, Depth::Whole)
             .map(|old| old.bytes)
     }
 
-    /// Sets a key as `put` does, and returns what `head` would have returned before.
+    /// Sets a key like [`put`](Self::put), and returns the beginning and the length of its previous value.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn replace_head(&mut self, group: GroupId, key: &[u8], value: Bytes) -> Option<Head> {
         self.exchange(group, key, value, Depth::Head)
     }
@@ -147,13 +174,19 @@ impl WorkerState {
             .expect(WAITS)
     }
 
-    /// Removes a key, present or not.
+    /// Deletes a key. The key need not exist.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn delete(&mut self, group: GroupId, key: &[u8]) {
         let written = self.engine.memory(self.worker).write(group, key, None);
         self.engine.memtable_grew(written.grown);
     }
 
-    /// Visits keys in `[start, end)` (`None`: to the end) in byte order until the visitor breaks.
+    /// Visits the keys in `[start, end)` in byte order, until the visitor breaks. An `end` of `None` is
+    /// unbounded.
+    ///
     /// The visitor must not call back into this state.
     pub fn scan(&self, group: GroupId, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) {
         let how = (Direction::Forward, Depth::Whole, Access::Blocking);
@@ -172,7 +205,8 @@ impl WorkerState {
         .expect(WAITS);
     }
 
-    /// Visits keys as [`scan`](Self::scan) does, with the beginnings of their values. The rest of a large value is not read.
+    /// Visits keys as [`scan`](Self::scan) does, with the beginnings of their values. The rest of a large
+    /// value is not read.
     pub fn scan_heads(&self, group: GroupId, start: &[u8], end: Option<&[u8]>, visit: &mut VisitHeads<'_>) {
         let how = (Direction::Forward, Depth::Head, Access::Blocking);
         self.walk(group, (start, end), how, visit).expect(WAITS);
@@ -181,8 +215,10 @@ impl WorkerState {
     /// Visits keys as [`scan`](Self::scan) does, without waiting for the disk.
     ///
     /// # Errors
-    /// The next row is not cached, and the visitor may have seen some keys already. See [`try_get`](Self::try_get). The load
-    /// reads eight times as much as the scan had passed, so a long scan needs only a few attempts.
+    ///
+    /// Returns the ID of a queued load if the next row is not cached. The visitor may have seen some keys
+    /// already. See [`try_get`](Self::try_get). The load reads eight times as much as the scan had passed, so
+    /// a long scan needs only a few attempts.
     pub fn try_scan(
         &self,
         group: GroupId,
@@ -199,7 +235,8 @@ impl WorkerState {
     /// Visits keys as [`scan_back`](Self::scan_back) does, without waiting for the disk.
     ///
     /// # Errors
-    /// See [`try_scan`](Self::try_scan).
+    ///
+    /// Returns the ID of a queued load if the next row is not cached. See [`try_scan`](Self::try_scan).
     pub fn try_scan_back(
         &self,
         group: GroupId,
@@ -216,7 +253,8 @@ impl WorkerState {
     /// Visits keys as [`scan_heads`](Self::scan_heads) does, without waiting for the disk.
     ///
     /// # Errors
-    /// See [`try_scan`](Self::try_scan).
+    ///
+    /// Returns the ID of a queued load if the next row is not cached. See [`try_scan`](Self::try_scan).
     pub fn try_scan_heads(
         &self,
         group: GroupId,
@@ -270,13 +308,15 @@ impl WorkerState {
         Ok(())
     }
 
-    /// Removed keys that scans walked over until now: what a scan of few keys costs.
+    /// Returns the number of deleted keys that scans have passed so far. Tests use it to measure the cost of
+    /// short scans.
     #[cfg(test)]
     pub(crate) fn walked_over(&self) -> u64 {
         self.engine.memory(self.worker).gaps.walked_over
     }
 
-    /// Keys from `start` on will be scanned soon. About `bytes` of them are loaded into the cache on another thread.
+    /// Loads about `bytes` of the group's rows from `start` into the cache, on another thread. Call it when
+    /// those keys will be scanned soon. Does nothing if too many loads are queued.
     pub fn read_ahead(&self, group: GroupId, start: &[u8], bytes: usize) {
         let Some(span) = Span::between(Bytes::copy_from_slice(start), None) else {
             return;
@@ -298,16 +338,32 @@ impl WorkerState {
         }
     }
 
-    /// Tells that everything up to and including this entry is reflected in this state. Call it at the end of every
-    /// `StateMachine::apply`: a clean stop writes the state out together with this position.
+    /// Records that the state includes all entries of `group` up to and including `applied`.
+    ///
+    /// Call it at the end of every `StateMachine::apply`, because a clean shutdown stores the state together
+    /// with this position.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker, or if `applied` is lower than a position that was
+    /// marked since the last freeze.
     pub fn mark_applied(&mut self, group: GroupId, applied: EntryId) {
         self.engine.memory(self.worker).mark_applied(group, applied);
     }
 
-    /// The parent's entry that splits it is being applied: from here on the keys in these spans are the child's. They
-    /// stay where they are; all other keys of the child are new, and to be written unless the child is [`SplitOutcome::Known`] or
-    /// [`SplitOutcome::Forbidden`]. One that is [`SplitOutcome::Born`] is to be frozen with the same cut as its parent and born, by a
-    /// `Birth` with this split, in this worker's next batch.
+    /// Transfers the keys in `spans` from `parent` to `child`. Call it while applying the parent's split
+    /// entry.
+    ///
+    /// No rows are copied. The child has no keys outside `spans`, and the caller must write those that it
+    /// needs, unless the outcome is [`SplitOutcome::Known`] or [`SplitOutcome::Forbidden`].
+    ///
+    /// If the outcome is [`SplitOutcome::Born`], the caller must freeze the child in the same cut as its
+    /// parent. It must also create the child in this worker's next batch, with a `Birth` that names this
+    /// split.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a span is empty, or if `parent` does not exist on this worker.
     pub fn split(
         &mut self,
         parent: GroupId,
@@ -323,8 +379,9 @@ impl WorkerState {
             memory.drop_group(group);
             memory.place(group, Arc::new(places));
         } else if outcome == SplitOutcome::Replayed {
-            // Its keys are where the parent has them now. That is elsewhere than before if they came to the parent by a merge, whose replay
-            // gave them new room.
+            // The child's keys are in the slots that the parent uses for them now. These differ from the
+            // recorded slots if the parent got the keys through a range merge, because replaying the merge
+            // assigns a new slot.
             let before = memory.places(group);
             if let Some(own) = before.without(&spans).pieces().first() {
                 let places = memory.places(parent).child(&spans, own.slot);
@@ -338,13 +395,22 @@ impl WorkerState {
         outcome
     }
 
-    /// The parent's entry that splits it is being applied, and no child is born of it on this worker: the parent's keys in
-    /// these spans are nobody's here.
+    /// Removes the keys in `spans` from `parent` without giving them to a child. Call it while applying a
+    /// split entry that creates no child on this worker.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a span is empty, or if `parent` does not exist on this worker.
     pub fn abandon(&mut self, parent: GroupId, spans: &[KeySpan<'_>]) {
         self.part_with(parent, &spans_of(spans));
     }
 
-    /// The group has the keys in these spans from now on, and nothing at them, whatever it had: they were another group's.
+    /// Adds `spans` to the keys of `group` as empty ranges, and discards any rows that the group had in them.
+    /// Call it when the group takes over key ranges from another group.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a span is empty, or if the group does not exist on this worker.
     pub fn renew(&mut self, group: GroupId, spans: &[KeySpan<'_>]) {
         let spans = spans_of(spans);
         let slot = self.engine.new_slot();
@@ -353,8 +419,15 @@ impl WorkerState {
         memory.place(group, Arc::new(places));
     }
 
-    /// The entry that is being applied changes the group's descriptor, and is neither a split nor a change of members. Only a
-    /// checkpoint's row brings the new one to the disk: until then a clean stop writes no checkpoint, so that the entry is applied again.
+    /// Records that the entry being applied changes the group's descriptor. Splits and membership changes do
+    /// not need this call.
+    ///
+    /// Only a regular checkpoint stores the new descriptor. Until one has, a clean shutdown skips its final
+    /// checkpoint, so that the next start applies the entry again.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist on this worker.
     pub fn note_new_descriptor(&mut self, group: GroupId) {
         self.part_with(group, &[]);
     }
@@ -365,16 +438,24 @@ impl WorkerState {
         memory.place(parent, Arc::new(places));
     }
 
-    /// The worker whose state this is.
+    /// Returns the index of the worker that owns this state.
     pub fn worker(&self) -> usize {
         self.worker
     }
 
-    /// `Completion::Installed` said that a snapshot is this group's state now: reads and writes go there.
+    /// Switches the group's reads and writes to the snapshot that was installed. Call it after
+    /// `Completion::Installed`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist in the store.
     pub fn install(&mut self, group: GroupId) {
         let places = {
             let index = lock(&self.engine.log.index);
-            let log = index.groups.get(&group).expect("what was installed is there");
+            let log = index
+                .groups
+                .get(&group)
+                .expect("an installed group is in the log index");
             Arc::clone(&log.places)
         };
         let mut memory = self.engine.memory(self.worker);
@@ -382,12 +463,18 @@ impl WorkerState {
         memory.places.insert(group, places);
     }
 
-    /// The replica was removed from this node: its state is not readable any more.
+    /// Discards the group's state, which cannot be read afterwards. Call it when the replica has been removed
+    /// from this node.
     pub fn forget(&mut self, group: GroupId) {
         self.engine.memory(self.worker).drop_group(group);
     }
 
-    /// Freezes the memtables: writes from now on belong to the next cut. Call it from `StateMachine::freeze`.
+    /// Freezes the active memtable for the checkpoint `cut`. Later writes belong to the next cut. Call it
+    /// from `StateMachine::freeze`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the memtable of the previous cut has not been stored yet.
     pub fn freeze(&mut self, cut: CutId) {
         let mut memory = self.engine.memory(self.worker);
         memory.freeze(cut);
