@@ -1,5 +1,9 @@
-//! Measures durable appends against a bare loop of `pwritev2(RWF_DSYNC)` over written space, in alternating rounds of
-//! one run, because machines are noisy: `cargo run --release --example append -- DIRECTORY [SECONDS]`.
+//! Measures the rate of durable appends to the store, and compares it with a bare loop of
+//! `pwritev2(RWF_DSYNC)` over previously written space.
+//!
+//! The two alternate in rounds within one run, because a machine's performance varies over time.
+//!
+//! `cargo run --release --example append -- DIRECTORY [SECONDS]`
 
 use bytes::Bytes;
 use multiraft::{
@@ -41,7 +45,7 @@ fn main() {
     }
 }
 
-/// Operations in a time.
+/// A number of operations, and the time that they took.
 #[derive(Clone, Copy, Default)]
 struct Rate {
     operations: u64,
@@ -64,7 +68,7 @@ fn remove(path: &Path) {
     let _ = [files.state, files.log].map(std::fs::remove_file);
 }
 
-/// What the disk can do.
+/// The baseline: a plain file that shows how fast the disk completes durable writes.
 struct Bare {
     disk: FileDisk,
 }
@@ -103,12 +107,12 @@ struct Sink(Mutex<Sender<Completion>>);
 
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
-        // Nobody listens any more once the run is over.
+        // The receiver is gone once the run is over, so ignore the error.
         let _ = self.0.lock().expect("no completion panics").send(completion);
     }
 }
 
-/// One store under load: each batch appends to random groups.
+/// One benchmark run on a store. Each batch appends entries to random groups.
 struct Run {
     path: PathBuf,
     store: Store,
@@ -172,7 +176,8 @@ impl Run {
         self.complete_one();
     }
 
-    /// Bytes of a record with one batch, for the bare loop.
+    /// Returns the approximate size of a log record that holds one batch, so that the baseline writes the
+    /// same amount.
     fn record_bytes(&self) -> usize {
         const HEADER: usize = 48;
         const PER_ENTRY: usize = 30;
@@ -237,7 +242,8 @@ impl Run {
         self.in_flight.push_back(note);
     }
 
-    /// Waits for the oldest batch, applies it if asked to, and takes part in checkpoints.
+    /// Waits until the oldest batch is durable, applies it, and freezes the memtable if a checkpoint is due.
+    /// Rows are written only if `is_applied` is set.
     fn complete_one(&mut self) {
         loop {
             match self.completions.recv().expect("the store lives") {

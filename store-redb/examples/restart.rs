@@ -1,5 +1,7 @@
-//! How long a start takes after `kill -9`, with more and more data in the store: from the start of a process until
-//! it has opened the file and applied again what no checkpoint held. Prints one line of JSON per size.
+//! Measures how long a restart takes after `kill -9`, for increasing amounts of data.
+//!
+//! The time runs from the start of the process until it has opened the store and applied the entries that no
+//! checkpoint holds. Prints one line of JSON for each restart.
 //!
 //! `cargo run --release -p store-redb --example restart -- DIRECTORY MEGABYTES...`
 
@@ -33,7 +35,8 @@ fn main() {
     }
 }
 
-/// For each size: a child fills a file until it is killed in the middle of its work, then others open it.
+/// Runs the benchmark for each size. One child process fills a store and is killed, and further child
+/// processes then open the store.
 fn measure(directory: &Path, sizes: &[String]) {
     let path = directory.join("restart-node");
     for megabytes in sizes {
@@ -78,7 +81,7 @@ fn line(said: &mut BufReader<ChildStdout>) -> String {
     line.trim().to_string()
 }
 
-/// Says a line and waits to be killed.
+/// Prints a line for the parent process, and waits to be killed.
 fn say_and_wait(line: &str) {
     println!("{line}");
     std::io::stdout().flush().expect("the parent listens");
@@ -125,7 +128,7 @@ impl CompletionSink for Sink {
     }
 }
 
-/// A worker that writes new keys.
+/// A worker that fills the store with new keys.
 struct Filler {
     storage: WorkerStorage,
     state: WorkerState,
@@ -190,7 +193,7 @@ impl Filler {
         self.take();
     }
 
-    /// A batch of new keys for one group.
+    /// Submits a batch of new keys for one group.
     fn submit(&mut self) {
         self.batches += 1;
         let group = self.batches % GROUPS;

@@ -1,5 +1,8 @@
-//! The layout to beat: log, state and applied indexes in tables of one redb database, one durable commit per batch,
-//! which also applies the batch before it and purges the log in chunks.
+//! Implements the baseline, which keeps the log, the state and the applied indexes in tables of one redb
+//! database.
+//!
+//! Each batch is one durable commit. The same commit applies the previous batch, and purges old log entries
+//! in chunks.
 
 use crate::Slice;
 use crate::device::Device;
@@ -9,14 +12,15 @@ use redb::{Database, Durability, ReadableDatabase, TableDefinition};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// (group, index), big endian -> key and value.
+/// The log table. It maps a big-endian group ID and index to the entry's key and value.
 const LOG: TableDefinition<'_, &[u8; 16], &[u8]> = TableDefinition::new("log");
-/// Group -> applied index.
+/// The table that maps a group ID to its applied index.
 const APPLIED: TableDefinition<'_, &[u8; 8], &[u8; 8]> = TableDefinition::new("applied");
-/// Key (it begins with the group) -> value.
+/// The state table. It maps a key, which begins with the group ID, to its value.
 const STATE: TableDefinition<'_, &[u8; 16], &[u8]> = TableDefinition::new("state");
 
-/// Entries kept behind the applied one; as many more are purged at a time, because a range costs less than rows.
+/// The number of log entries kept before the applied one. Entries are purged this many at a time, because
+/// deleting a range costs less than deleting single rows.
 const KEPT: u64 = 64;
 
 pub(crate) struct Baseline {
@@ -24,7 +28,7 @@ pub(crate) struct Baseline {
     database: Database,
     load: Load,
     lasts: Vec<u64>,
-    /// Durable in the log; to be applied with the next commit.
+    /// The entries that are durable in the log, and that the next commit applies.
     committed: Vec<(u64, u64, Bytes)>,
 }
 
@@ -57,7 +61,7 @@ impl Baseline {
         Ok(())
     }
 
-    /// Batches until the time is over.
+    /// Commits batches for the duration `time`, and returns the measurement.
     pub(crate) fn run_for(&mut self, device: &Device, time: Duration) -> Slice {
         let begun = device.begin();
         let mut entries = 0;
@@ -93,7 +97,7 @@ impl Baseline {
         Ok(transaction.commit()?)
     }
 
-    /// Applies what is left and compares the state with the model.
+    /// Applies the remaining entries, compares the state with the model, and deletes the file.
     pub(crate) fn close(mut self) {
         self.commit(Vec::new()).expect("redb commits");
         let transaction = self.database.begin_read().expect("redb reads");

@@ -1,11 +1,11 @@
-//! Bytes written by the block device below a directory, as the kernel counts them.
+//! Measures the bytes written to the block device that holds a directory, as the kernel counts them.
 
 use crate::Slice;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// A device's counters; reads as zero where there are none.
+/// The path of a block device's statistics in `/sys`. If they are unavailable, the counter reads as zero.
 pub(crate) struct Device(Option<PathBuf>);
 
 impl Device {
@@ -29,7 +29,7 @@ impl Device {
         sectors.unwrap_or(0) * SECTOR_BYTES
     }
 
-    /// Starts measuring.
+    /// Starts a measurement of elapsed time and written bytes.
     pub(crate) fn begin(&self) -> Begun<'_> {
         Begun {
             device: self,
@@ -39,7 +39,7 @@ impl Device {
     }
 }
 
-/// A measurement under way.
+/// A measurement in progress.
 pub(crate) struct Begun<'a> {
     device: &'a Device,
     written: u64,

@@ -1,4 +1,4 @@
-//! The log's latency: from handing in a batch until it is durable, beside a checkpoint and without one.
+//! Measures the time from submitting a batch until it is durable, both during a checkpoint and without one.
 
 use crate::device::Device;
 use crate::load::BATCH;
@@ -7,10 +7,10 @@ use hdrhistogram::Histogram;
 use std::path::Path;
 use std::time::Duration;
 
-/// Batches a second in the open loops.
+/// The rates of the open-loop runs, in batches per second.
 const RATES: [u64; 2] = [400, 800];
 
-/// Runs open loops, then a closed one.
+/// Runs an open-loop measurement at each rate, and then a closed-loop one.
 pub(crate) fn run(directory: &Path, seconds: f64) {
     let mut node = Node::open(&directory.join("whole-path-node"));
     let time = Duration::from_secs_f64(seconds);

@@ -1,25 +1,26 @@
-//! What is written: which groups and keys, in which order, with which bytes. The same for both sides.
+//! Generates the workload: the groups, keys and values to write, and their order. The store and the baseline
+//! get the same workload.
 
 use bytes::Bytes;
 
-/// Raft groups.
+/// The number of Raft groups.
 pub(crate) const GROUPS: u64 = 1000;
-/// Keys of each group.
+/// The number of keys in each group.
 const KEYS_PER_GROUP: u64 = 1024;
-/// Keys of all groups.
+/// The total number of keys.
 pub(crate) const KEYS: u64 = GROUPS * KEYS_PER_GROUP;
-/// Entries that become durable together.
+/// The number of entries in a batch, which become durable together.
 pub(crate) const BATCH: usize = 256;
-/// redb's page cache, in bytes; it holds everything.
+/// The cache size in bytes, which is large enough for all the data.
 pub(crate) const CACHE_BYTES: usize = 1 << 30;
-/// Bytes of a key.
+/// The size of a key, in bytes.
 pub(crate) const KEY_BYTES: usize = 16;
-/// Bytes of a key and its value.
+/// The size of a key and its value, in bytes.
 pub(crate) const PAIR_BYTES: usize = KEY_BYTES + 100;
 
 const _: () = assert!(KEYS_PER_GROUP.is_multiple_of(BATCH as u64) && BATCH as u64 <= GROUPS);
 
-/// One write: the key and its value are one slice of their batch's buffer.
+/// One write. Its key and value are one slice of the batch's buffer.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) group: u64,
@@ -36,10 +37,10 @@ impl Write {
     }
 }
 
-/// Writes of different groups.
+/// A batch of writes, which may belong to different groups.
 pub(crate) type Batch = Vec<Write>;
 
-/// Makes batches, and remembers what every key must hold.
+/// A generator of batches, which also tracks the expected version of every key.
 #[derive(Debug)]
 pub(crate) struct Load {
     random: u64,
@@ -50,7 +51,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Visits the groups in a fixed random order, the worst case for locality; keys are uniformly random.
+    /// Creates a workload that writes uniformly random keys. It visits the groups in a fixed random order,
+    /// which is the worst case for locality.
     pub(crate) fn uniform() -> Load {
         let mut load = Load {
             random: 0x9e37_79b9_7f4a_7c15,
@@ -66,7 +68,8 @@ impl Load {
         load
     }
 
-    /// Every key once, in order: what redb makes of that is as dense as it gets, on both sides.
+    /// Creates a workload that writes every key once, in order. That gives the densest layout in redb, for
+    /// both the store and the baseline.
     pub(crate) fn in_order() -> Load {
         let mut load = Load::uniform();
         load.in_order = Some(0);
@@ -95,7 +98,8 @@ impl Load {
             .collect()
     }
 
-    /// Appends key and value; the value begins with the key's version and goes on with noise.
+    /// Appends the next key and value to `buffer`, and returns their group. The value is the key's version
+    /// followed by random bytes.
     fn next_write(&mut self, buffer: &mut Vec<u8>) -> u64 {
         let (group, number) = match &mut self.in_order {
             Some(done) => {
@@ -120,7 +124,7 @@ impl Load {
         group
     }
 
-    /// Compares a sample of what is stored with what was written last.
+    /// Checks that a random sample of keys holds the versions that were written last.
     pub(crate) fn check(&mut self, mut get: impl FnMut(u64, &[u8]) -> Option<Bytes>) {
         for _ in 0..10_000 {
             let at = self.next_random() % KEYS;

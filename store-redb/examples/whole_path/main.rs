@@ -1,9 +1,15 @@
-//! The whole path of a write, durable append + apply + purge, beside the same work with everything in redb; and the
-//! log's latency with and without a checkpoint running. 1,000 groups, 1,000 keys each, 100-byte values, 256 writes a
-//! batch, uniformly random. The state of both sides is checked against a model at the end.
+//! Benchmarks the whole path of a write: the durable append, the apply, and the purge of the log.
 //!
-//! `cargo run --release -p store-redb --example whole_path -- throughput DIRECTORY [ROUNDS] [SECONDS]`
-//! `cargo run --release -p store-redb --example whole_path -- latency DIRECTORY [SECONDS]`
+//! `throughput` compares the store with a baseline that keeps everything in redb tables. `latency` measures
+//! the log's latency with and without a running checkpoint.
+//!
+//! The workload has 1,000 groups of 1,024 keys, values of 100 bytes, and batches of 256 uniformly random
+//! writes. At the end, the state of the store and of the baseline is checked against a model.
+//!
+//! ```text
+//! cargo run --release -p store-redb --example whole_path -- throughput DIRECTORY [ROUNDS] [SECONDS]
+//! cargo run --release -p store-redb --example whole_path -- latency DIRECTORY [SECONDS]
+//! ```
 
 mod baseline;
 mod device;
@@ -18,12 +24,12 @@ use node::Node;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What a slice of one side's time did.
+/// The result of one measured interval, for either the store or the baseline.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slice {
     entries: u64,
     time: Duration,
-    /// Bytes the device wrote meanwhile, other processes' included.
+    /// The bytes that the device wrote in the interval, including those of other processes.
     device_bytes: u64,
 }
 
@@ -32,7 +38,7 @@ impl Slice {
         self.entries as f64 / self.time.as_secs_f64()
     }
 
-    /// Bytes written per byte of key and value.
+    /// Returns the write amplification: device bytes per byte of key and value.
     fn amplification(&self) -> f64 {
         self.device_bytes as f64 / (self.entries as f64 * load::PAIR_BYTES as f64)
     }
@@ -54,7 +60,8 @@ fn main() {
     }
 }
 
-/// Both sides in turn. Before the other side's turn a checkpoint writes out what ours still holds in memory.
+/// Measures the throughput of the baseline and the store in alternating rounds. The store checkpoints its
+/// memtables before each round of the baseline, so that its writes do not disturb that round.
 fn throughput(directory: &Path, rounds: usize, seconds: f64) {
     let device = Device::of(directory);
     let mut baseline = Baseline::open(&directory.join("whole-path-baseline"));
@@ -113,7 +120,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// A fresh file.
+/// Deletes the file at `path` and its log, if they exist.
 pub(crate) fn fresh(path: &Path) {
     let _ = std::fs::remove_file(store_redb::Files::beside(path).log);
     if let Err(error) = std::fs::remove_file(path) {
@@ -126,7 +133,7 @@ pub(crate) fn fresh(path: &Path) {
     }
 }
 
-/// Writes every key once, then checks nothing: both sides start from the same state.
+/// Returns batches that write every key once, so that the store and the baseline start from the same state.
 pub(crate) fn preload() -> impl Iterator<Item = load::Batch> {
     let mut load = Load::in_order();
     (0..load::KEYS / BATCH as u64).map(move |_| load.next_batch())

@@ -1,5 +1,7 @@
-//! Our side: one worker over a store of default sizes. Appends, applies what is durable, takes part in
-//! checkpoints, truncates the log when they are done.
+//! Drives the store for the benchmark, as one worker with the default memtable size.
+//!
+//! The worker appends batches, applies them once they are durable, takes part in checkpoints, and truncates
+//! the log after each checkpoint.
 
 use crate::Slice;
 use crate::device::Device;
@@ -16,38 +18,40 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use store_redb::{ClusterId, Identity, Options, Stats, Store, WorkerState, WorkerStorage};
 
-/// The memtables' limit decides when a checkpoint begins, not the ring's; a small one comes round sooner.
+/// The size of the log ring. It is large enough that the memtable limit triggers the checkpoints, and small
+/// enough to wrap around early.
 const RING_BYTES: u64 = 256 << 20;
-/// Batches in flight while the file is filled.
+/// The number of batches in flight while the store is preloaded.
 const PRELOAD_OUTSTANDING: usize = 32;
 
-/// By then redb has used every page of its part before.
+/// The number of checkpoints before the measurement. After these, redb only reuses pages that it has written
+/// before.
 const WARM_UP_CHECKPOINTS: usize = 4;
 
-/// Notes when it happened, in the thread in which it happened.
+/// A completion sink that timestamps each completion on the thread that delivers it.
 struct Sink(Mutex<Sender<(Completion, Instant)>>);
 
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
         let sender = self.0.lock().expect("no completion panics");
-        // Nobody listens any more once the run is over.
+        // The receiver is gone once the run is over, so ignore the error.
         let _ = sender.send((completion, Instant::now()));
     }
 }
 
-/// A batch that was handed to the log.
+/// A batch that was submitted to the log and is not durable yet.
 struct Submitted {
-    /// When it was, or should have been.
+    /// The time at which the batch was scheduled to be submitted.
     due: Instant,
-    /// A checkpoint was running.
+    /// Whether a checkpoint was running when the batch was submitted.
     is_beside_checkpoint: bool,
     writes: Batch,
 }
 
-/// How long one batch's append took.
+/// The measured latency of one batch's append.
 pub(crate) struct Sample {
     pub(crate) latency: Duration,
-    /// A checkpoint was running at its start or at its end.
+    /// Whether a checkpoint was running when the append started or completed.
     pub(crate) is_beside_checkpoint: bool,
 }
 
@@ -63,18 +67,19 @@ pub(crate) struct Node {
     batches: u64,
     applied_batches: u64,
     in_flight: VecDeque<Submitted>,
-    /// Batches that each running checkpoint holds: the next one may begin before the last one's end was heard of.
+    /// For each running checkpoint, the number of batches that it includes and its start time. There can be
+    /// two, because a checkpoint may start before the completion of the previous one is received.
     freezing: VecDeque<(u64, Instant)>,
-    /// Batches that the last checkpoint holds.
+    /// The number of batches that the last completed checkpoint includes.
     frozen_batches: u64,
     pub(crate) samples: Vec<Sample>,
     pub(crate) checkpoints: Vec<Duration>,
-    /// Time in which nothing could be proposed, because memtables or ring were full.
+    /// The total time for which no batch could be submitted, because the memtables or the ring were full.
     pub(crate) refused: Duration,
 }
 
 impl Node {
-    /// A new file with every key written and checkpointed.
+    /// Creates a store in which every key is written and checkpointed.
     pub(crate) fn open(path: &Path) -> Node {
         crate::fresh(path);
         let identity = Identity {
@@ -129,7 +134,8 @@ impl Node {
         self.drain();
     }
 
-    /// A whole lap of the ring, so that the log writes to recycled space as it does from then on.
+    /// Writes every key, and continues until the ring has wrapped around, so that the measurement sees the
+    /// steady state in which the log reuses space.
     fn preload(&mut self) {
         for batch in crate::preload() {
             self.wait_for_slot(PRELOAD_OUTSTANDING);
@@ -150,8 +156,10 @@ impl Node {
         self.refused = Duration::ZERO;
     }
 
-    /// Keeps `outstanding` batches in the log. The measured time runs from the end of one checkpoint to the end of
-    /// another, so that it holds as much work of checkpoints as its writes cause, no matter how long it is.
+    /// Writes for at least `time`, with `outstanding` batches in flight.
+    ///
+    /// The measurement runs from the end of one checkpoint to the end of another. It therefore includes
+    /// exactly the checkpoint work that its writes cause, whatever its length.
     pub(crate) fn run_for(&mut self, device: &Device, time: Duration, outstanding: usize) -> Slice {
         self.run_to_checkpoint(outstanding);
         let begun = device.begin();
@@ -164,7 +172,7 @@ impl Node {
         slice
     }
 
-    /// Writes until a checkpoint ends.
+    /// Writes batches until a checkpoint completes.
     fn run_to_checkpoint(&mut self, outstanding: usize) {
         let done = self.checkpoints.len();
         while self.checkpoints.len() == done {
@@ -174,8 +182,9 @@ impl Node {
         }
     }
 
-    /// One batch every `period`, whatever the log does; latencies count from when a batch was due. Returns how many
-    /// batches were due but refused, because memtables or ring were full.
+    /// Submits one batch every `period`, without waiting for earlier ones. Latencies are measured from the
+    /// scheduled time. Returns the number of batches that were skipped because the memtables or the ring were
+    /// full.
     pub(crate) fn run_paced(&mut self, time: Duration, period: Duration) -> u64 {
         let mut due = Instant::now();
         let end = due + time;
@@ -204,7 +213,7 @@ impl Node {
         refused
     }
 
-    /// True when a batch may not fit.
+    /// Returns `true` if another batch may not fit into the ring or the memtables.
     fn is_full(&self) -> bool {
         let room = self.storage.room();
         room.log_bytes.min(room.memory_bytes) < 1 << 20
@@ -229,7 +238,7 @@ impl Node {
         }
     }
 
-    /// Waits until a checkpoint holds everything.
+    /// Waits until a checkpoint includes all submitted batches.
     fn settle(&mut self) {
         self.drain();
         while self.frozen_batches < self.batches {
@@ -323,7 +332,7 @@ impl Node {
         stats.entries as f64 / stats.commits as f64
     }
 
-    /// Compares the state with the model, stops cleanly, removes the file.
+    /// Compares the state with the model, shuts the store down cleanly, and deletes its files.
     pub(crate) fn close(mut self) {
         let state = &self.state;
         self.load.check(|group, key| state.get(GroupId(group), key));

@@ -1,5 +1,7 @@
-//! Bugs seeded on purpose: adapters between the production code and the disk, and hands in its memory, that break one
-//! promise each. They prove that the checks can fail; production code knows nothing of them.
+//! Injects bugs into the store, to show that the checks of the crash proof can fail.
+//!
+//! Each bug breaks one guarantee. It is injected by a wrapper around the disk, or by changing the store's
+//! in-memory state, so the production code needs no hooks for it.
 
 use crate::disk::Disk;
 use crate::format::header::Slot;
@@ -19,59 +21,64 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// A broken promise.
+/// A deliberate bug that breaks one guarantee of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// Records are acknowledged before they are durable.
     AcknowledgesEarly,
-    /// No sync does anything: checkpoints are believed durable before they are.
+    /// Syncs do nothing, so checkpoints are treated as durable before they are.
     SyncsNothing,
-    /// A record's payload is taken without looking at its checksum.
+    /// Recovery accepts a record's payload without verifying its checksum.
     SkipsPayloadChecksum,
-    /// Room in the ring is given back before the checkpoint that makes it unnecessary is durable.
+    /// Space in the log ring is released before the checkpoint that frees it is durable.
     ReleasesRoomEarly,
-    /// The tail leaves live entries behind that are not in the cold table.
+    /// The log's tail moves past live entries that were not copied to the cold table.
     LeavesEntriesBehind,
-    /// The log is truncated above what the state in redb reflects.
+    /// A group's log is truncated beyond the last entry that the state file includes.
     TruncatesUnreflected,
-    /// A checkpoint's data and its rows are two transactions.
+    /// A checkpoint commits its data and its group rows in two separate transactions.
     HalvesCheckpoints,
-    /// Records do not say how many commits the state file had: an older one passes beside the log.
+    /// Log records omit the commit count of the state file, so an outdated state file is accepted with a
+    /// newer log.
     TakesAnyState,
-    /// A start syncs the state file, and believes what it finds of the log in a cache.
+    /// Recovery syncs the state file but not the log, so it trusts log records that are only in the page
+    /// cache.
     TrustsCachedLog,
-    /// What recovery finds in a cache is believed: it syncs nothing, not even redb.
+    /// Recovery syncs neither file, so it trusts data that is only in the page cache.
     TrustsCaches,
-    /// A start does not count.
+    /// A start does not increase the incarnation on disk.
     KeepsIncarnation,
-    /// The first record after a start has the number of the last one before.
+    /// The first log record after a start reuses the number of the last record before it.
     ReusesRecordNumbers,
-    /// Terms and votes are not in the record that acknowledges them.
+    /// Terms and votes are acknowledged without being written to the log.
     ForgetsVotes,
-    /// Commit marks are not in the record that acknowledges them.
+    /// Commit indexes are acknowledged without being written to the log.
     ForgetsCommitMarks,
-    /// The record of an install is written before the rows that it names are durable.
+    /// A snapshot's install record is written before its staged rows are durable.
     InstallsUnstaged,
-    /// Snapshots are staged over the state that they will replace, before any record says so.
+    /// A snapshot is staged into the slot of the state that it will replace, before its install record is
+    /// written.
     StagesOverLiveState,
-    /// A checkpoint passes over the rows of logs that were installed, and the tail moves past the installs.
+    /// A checkpoint omits the group rows of newly installed snapshots, although the tail moves past their
+    /// install records.
     PassesInstalls,
-    /// Rows do not say with which op their log began.
+    /// Group rows do not record the operation with which their log began.
     ForgetsBeginnings,
-    /// A checkpoint does not hold the tombstones that the tail moves past.
+    /// A checkpoint omits tombstones, although the tail moves past their records.
     ForgetsTombstones,
-    /// A checkpoint holds parents behind their splits, but no rows of children that are not durably born.
+    /// A checkpoint stores a parent's state after a split, but omits the row of a child whose creation is not
+    /// durable yet.
     ForgetsNewborns,
-    /// A checkpoint holds children's rows, but their parents' rows do not know that keys went away.
+    /// A checkpoint stores the row of a split's child, but the parent's row still claims the child's keys.
     ForgetsSplits,
-    /// The record of a birth by split does not carry the parent's commit mark.
+    /// The record that creates a split's child does not carry the parent's commit index.
     ForgetsParentsMark,
-    /// What one of two groups that share a slot gives up is deleted, whatever the other one maps.
+    /// Rows that one group gives up are deleted, even if another group that shares the slot still uses them.
     FreesSharedSlots,
 }
 
 impl Bug {
-    /// All of them.
+    /// All variants of this enum.
     pub const ALL: [Bug; 23] = [
         Bug::AcknowledgesEarly,
         Bug::SyncsNothing,
@@ -98,8 +105,10 @@ impl Bug {
         Bug::FreesSharedSlots,
     ];
 
-    /// The checks that are meant to find it: one of them stands in the failure's message. A log that does not fit
-    /// together is refused by recovery before anything can be compared.
+    /// Returns the checks that are meant to detect this bug. The failure message contains one of them.
+    ///
+    /// If the bug makes the log inconsistent, recovery rejects the store as damaged before anything can be
+    /// compared with the model.
     pub fn found_by(self) -> &'static [&'static str] {
         match self {
             Bug::ForgetsVotes | Bug::ForgetsCommitMarks | Bug::ForgetsParentsMark => &["[logs]"],
@@ -125,7 +134,11 @@ impl Bug {
         }
     }
 
-    /// The bug with this name, as printed.
+    /// Returns the bug with this name, as it is printed.
+    ///
+    /// # Errors
+    ///
+    /// Fails with a list of all names if no bug has this one.
     pub fn parse(name: &str) -> Result<Bug, String> {
         let found = Bug::ALL.into_iter().find(|bug| bug.to_string() == name);
         found.ok_or_else(|| {
@@ -141,7 +154,7 @@ impl fmt::Display for Bug {
     }
 }
 
-/// A seeded bug of either kind.
+/// A deliberate bug of either kind: a [`Bug`] or a [`RunBug`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AnyBug {
@@ -201,12 +214,12 @@ impl fmt::Display for AnyBug {
     }
 }
 
-/// Applies a bug to one start of a node.
+/// Injects a bug into one run of a node.
 #[derive(Clone, Debug)]
 pub(super) struct Sabotage {
     bug: Option<Bug>,
     is_open: Arc<AtomicBool>,
-    /// Set aside while a checkpoint is written.
+    /// The state that the bug hides or holds back while a checkpoint is written.
     aside: Arc<Mutex<Aside>>,
 }
 
@@ -225,7 +238,7 @@ impl Sabotage {
         }
     }
 
-    /// What the node is given for a disk.
+    /// Returns the disk that the node should use. If a bug is set, that is a faulty wrapper around `disk`.
     pub(super) fn disk(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         match self.bug {
             None => disk,
@@ -238,7 +251,7 @@ impl Sabotage {
         }
     }
 
-    /// The node is open.
+    /// Injects the bugs that take effect once the store is open.
     pub(super) fn opened(&self, store: &Store) {
         self.is_open.store(true, Ordering::Relaxed);
         if self.bug == Some(Bug::ReusesRecordNumbers) {
@@ -247,7 +260,7 @@ impl Sabotage {
         }
     }
 
-    /// What the node is given for a batch.
+    /// Returns the batch to submit, with the fields removed that the bug loses.
     pub(super) fn batch(&self, mut batch: LogBatch) -> LogBatch {
         for write in &mut batch.writes {
             match self.bug {
@@ -264,7 +277,7 @@ impl Sabotage {
         batch
     }
 
-    /// A snapshot begins to arrive.
+    /// Injects the bug that takes effect when a snapshot begins to arrive.
     pub(super) fn begins_to_stage(&self, store: &Store, staging: &Staging, group: GroupId) {
         if self.bug == Some(Bug::StagesOverLiveState)
             && let Some(log) = lock(&store.engine.log.index).groups.get(&group)
@@ -274,17 +287,18 @@ impl Sabotage {
         }
     }
 
-    /// Whether an install may name what is not durable.
+    /// Returns `true` if the bug installs snapshots whose rows are not durable yet.
     pub(super) fn takes_unstaged(&self) -> bool {
         self.bug == Some(Bug::InstallsUnstaged)
     }
 
-    /// Whether a checkpoint goes without the row of a group that was installed.
+    /// Returns `true` if the bug omits a group's row from the checkpoint. `is_new` means that the group has
+    /// just installed a snapshot.
     pub(super) fn passes_over(&self, is_new: bool) -> bool {
         is_new && self.bug == Some(Bug::PassesInstalls)
     }
 
-    /// All workers had their turn.
+    /// Injects the bug that takes effect after every worker has had its turn.
     pub(super) fn turn(&self, store: &Store) {
         let engine = &store.engine;
         if self.bug == Some(Bug::ReleasesRoomEarly) && engine.frozen().len() == engine.options.workers {
@@ -293,7 +307,8 @@ impl Sabotage {
         }
     }
 
-    /// A checkpoint may be ready; `installed` are groups that have no row since their install.
+    /// Injects the bugs that take effect just before a checkpoint is written. `installed` lists the groups
+    /// that have had no row since their snapshot install.
     pub(super) fn before_checkpoint(&self, store: &Store, installed: &[GroupId]) {
         let engine = &store.engine;
         let frozen = engine.frozen();
@@ -301,7 +316,7 @@ impl Sabotage {
             return;
         }
         if self.bug == Some(Bug::HalvesCheckpoints) {
-            // The power may be cut: what follows will find that.
+            // Ignore errors. If the power was cut, the next operation fails too.
             if let Ok(extents) = engine.flush(&frozen) {
                 let _ = engine
                     .writer()
@@ -356,7 +371,8 @@ impl Sabotage {
         }
     }
 
-    /// A checkpoint was written, or there was none.
+    /// Restores the hidden state after an attempt at a checkpoint. If one was written, also marks the
+    /// held-back key ranges for deletion.
     pub(super) fn after_checkpoint(&self, store: &Store, is_written: bool) {
         let lives = &mut lock(&store.engine.log.index).lifecycle;
         let Aside { tombstones, dying } = std::mem::take(&mut *lock(&self.aside));
@@ -367,7 +383,8 @@ impl Sabotage {
     }
 }
 
-/// Everything that some group gives up with the next checkpoint, though another may map it.
+/// Returns all pieces that some group gives up with the next checkpoint, including those that another group
+/// still uses.
 fn given_up(store: &Store) -> Vec<Piece> {
     let index = lock(&store.engine.log.index);
     let mut given_up = index.lifecycle.dying.clone();
@@ -382,7 +399,8 @@ fn given_up(store: &Store) -> Vec<Piece> {
     given_up
 }
 
-/// What is frozen no longer says where some groups' keys went.
+/// Removes the new key locations of the selected groups from the frozen memtables, so that the checkpoint
+/// does not store them.
 fn forget_moved(store: &Store, is_forgotten: impl Fn(&LogIndex, GroupId) -> bool) {
     let engine = &store.engine;
     for worker in 0..engine.options.workers {
@@ -412,7 +430,7 @@ fn leave_entries_behind(store: &Store) {
     }
 }
 
-/// A disk between the node and the real one.
+/// A disk wrapper that injects a bug into the node's reads, writes and syncs.
 #[derive(Debug)]
 struct BrokenDisk {
     disk: Arc<dyn Disk>,
@@ -422,7 +440,8 @@ struct BrokenDisk {
 }
 
 impl BrokenDisk {
-    /// Makes the header of the record at `offset` fit whatever payload is there.
+    /// Rewrites the checksums in the header of the record at `offset`, so that they match whatever payload is
+    /// on disk.
     fn bless(&self, offset: u64, header: &mut [u8]) -> io::Result<()> {
         let Some(salt) = self.salt() else {
             return Ok(());
@@ -442,7 +461,7 @@ impl BrokenDisk {
         Some(header.salt)
     }
 
-    /// What becomes of a header or a record on its way to the disk.
+    /// Returns a log header or a record as the bug changes it before it is written.
     fn altered(&self, data: &[u8]) -> Vec<u8> {
         let mut data = data.to_vec();
         if self.bug == Bug::KeepsIncarnation
@@ -463,7 +482,7 @@ impl BrokenDisk {
     }
 }
 
-/// As records are sealed; see `DESIGN.md`.
+/// Returns the salted CRC-32 that log records use. See `DESIGN.md`.
 fn salted(salt: u64, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&salt.to_le_bytes());

@@ -1,5 +1,11 @@
-//! The crash proof: a scripted node runs on a simulated disk; from every call that changes the disk, crash images are
-//! made of what may be left, recovered and compared with the model. One seed is one chain of lives of a node.
+//! Runs the crash proof, a randomized test that the store loses nothing in a crash.
+//!
+//! A scripted node runs on a simulated disk. Every call that changes the disk is a *cut*, a point at which
+//! the power may fail. From the cuts, the test builds *images* of what the disk may hold after a crash. It
+//! recovers each image, and compares the result with a model.
+//!
+//! A *life* is one run of the node, from its start to a crash or a shutdown. One seed determines a *chain* of
+//! lives, each of which starts from an image of the previous one. See section 12 of `DESIGN.md`.
 
 use super::bugs::{AnyBug, Bug};
 use super::disk::{Losses, Moment, Operation, Remains, SimDisk};
@@ -24,70 +30,71 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Lives of a node in one chain.
+/// The number of times that the node is started and run for one seed.
 const LIVES: usize = 5;
 
-/// Steps of one life, at most.
+/// The maximum number of script steps in one run of the node.
 const STEPS: u64 = 160;
 
-/// Images of one life, about.
+/// The approximate number of crash images that are verified for each run of the node.
 const IMAGES: u64 = 120;
 
-/// The values that one life gives to a group take about this many bytes at most. That fills several partitions, and more
-/// would only make each image slower to verify.
+/// The approximate maximum size of one group's values in one run of the node. That fills several partitions,
+/// and more would only make each crash image slower to verify.
 const GROUP_BYTES_MAX: u64 = 48 << 10;
 
-/// Crashes in a row, at most, before a recovery is allowed to finish.
+/// The maximum number of consecutive crashes before a recovery is allowed to finish.
 const DEPTH: usize = 4;
 
-/// One image in so many is looked through for rows that nobody maps.
+/// One crash image in this many is checked for leftover rows that belong to no group.
 const CLEAN_ONE_IN: u64 = 16;
 
-/// redb checks every image of a crash during a sweep, and one in this many of the later images of that life.
+/// After a sweep, one crash image in this many gets redb's integrity check. Every image of a crash during a
+/// sweep gets it.
 const CHECK_ONE_IN: u64 = 8;
 
-/// One life in this many begins with its rows in the tables of format 2.
+/// One run of the node in this many begins with its rows in the tables of format 2.
 const DOWNGRADE_ONE_IN: u64 = 4;
 
-/// Pairs of cuts in one life whose files are mixed.
+/// The number of times in each run that the state file from one moment is opened with the log from another.
 const MIXES: usize = 3;
 
-/// Changing calls of a recovery, roughly.
+/// The approximate number of disk-changing calls that a recovery makes.
 const RECOVERY_OPERATIONS: u64 = 24;
 
-/// What a node did when the power was cut.
+/// The activity of the node at the moment of a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// New files were made.
+    /// The node was creating new files.
     Creation,
-    /// Files that were closed were opened again.
+    /// The node was opening its files after a clean shutdown.
     Reopening,
-    /// Files were recovered after a crash.
+    /// The node was recovering after a crash.
     Recovery,
-    /// A record was written.
+    /// The node was writing a log record.
     Record,
-    /// The same, at the start of a new lap of the ring.
+    /// The node was writing the first log record after the ring wrapped around.
     Lap,
-    /// A segment of the ring was filled.
+    /// The node was filling a segment of the ring with zeros.
     Segment,
-    /// A checkpoint's pages were written.
+    /// A checkpoint was writing its pages.
     Pages,
-    /// A checkpoint's sync was under way.
+    /// A checkpoint was syncing the state file.
     Sync,
-    /// A checkpoint's commit was written: redb's own header.
+    /// A checkpoint was committing, by writing redb's header.
     Commit,
-    /// The merge thread took a step. [`Task`] tells its steps apart.
+    /// The merge thread was taking a step. [`Task`] distinguishes its kinds of steps.
     Tidy,
-    /// The state file grew.
+    /// The state file was growing.
     Growth,
-    /// A clean stop was under way.
+    /// The node was shutting down cleanly.
     CleanStop,
-    /// Nothing happened.
+    /// No disk call was in progress.
     Idle,
 }
 
 impl Kind {
-    /// All of them.
+    /// All variants of this enum.
     pub const ALL: [Kind; 13] = [
         Kind::Creation,
         Kind::Reopening,
@@ -104,7 +111,7 @@ impl Kind {
         Kind::Idle,
     ];
 
-    /// Images of one cut: rare kinds get more.
+    /// Returns the relative number of crash images to build from one cut of this kind. Rare kinds get more.
     fn weight(self) -> u64 {
         match self {
             Kind::Pages | Kind::Tidy => 1,
@@ -115,56 +122,56 @@ impl Kind {
     }
 }
 
-/// What was exercised.
+/// Counts of the situations that a crash proof has exercised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Recovered and verified states.
+    /// The number of crash images that were recovered and verified.
     pub images: u64,
-    /// By what the node did at the first cut.
+    /// The number of images, by the node's activity at the first crash.
     pub kinds: BTreeMap<Kind, u64>,
-    /// By how many crashes in a row led to the image.
+    /// The number of images, by how many consecutive crashes produced them.
     pub depths: BTreeMap<usize, u64>,
-    /// Images in which a change was lost, torn, kept; in which a later one survived an earlier one.
+    /// The number of images in which an unsynced change was lost entirely.
     pub lost: u64,
-    /// See `lost`.
+    /// The number of images in which only some sectors of an unsynced write survived.
     pub torn: u64,
-    /// See `lost`.
+    /// The number of images in which an unsynced change survived entirely.
     pub kept: u64,
-    /// See `lost`.
+    /// The number of images in which a change survived although an earlier one was lost.
     pub reordered: u64,
-    /// Images of a process that died while the system lived.
+    /// The number of images in which only the process was killed, so the page cache survived.
     pub killed: u64,
-    /// Batches submitted.
+    /// The number of log batches submitted.
     pub batches: u64,
-    /// Checkpoints written.
+    /// The number of checkpoints written.
     pub checkpoints: u64,
-    /// Entries copied to the cold table.
+    /// The number of entries copied to the cold table.
     pub spilled: u64,
-    /// Images while a birth was under way; while a birth by split was; an install; a tombstone.
+    /// The number of images taken while the creation of a replica was in flight.
     pub births: u64,
-    /// See `births`.
+    /// The number of images taken while the creation of a split's child was in flight.
     pub splits: u64,
-    /// See `births`.
+    /// The number of images taken while a snapshot install was in flight.
     pub installs: u64,
-    /// See `births`.
+    /// The number of images taken while a tombstone was in flight.
     pub burials: u64,
-    /// Images in which two groups share a slot; in which something was left to delete; that a child was restored in
-    /// whose state only its parent's replay makes.
+    /// The number of images in which two groups share a slot.
     pub shared: u64,
-    /// See `shared`.
+    /// The number of images with leftover rows that still had to be deleted.
     pub dead: u64,
-    /// See `shared`.
+    /// The number of images with a split's child whose state must be rebuilt by replaying its parent.
     pub after: u64,
-    /// Starts on a state file and a log of different moments that were refused; that found all that the log had acknowledged.
+    /// The number of starts with a state file and a log from different moments. The first count is for
+    /// rejected pairs, and the second for pairs that recovered everything that the log had acknowledged.
     pub mixed: (u64, u64),
-    /// What happened to groups, in all lives.
+    /// The lifecycle events of groups, summed over all runs of the node.
     pub lived: Lived,
-    /// Lives of nodes.
+    /// The number of runs of the node, each from a start to a crash or a shutdown.
     pub lives: u64,
 }
 
 impl Counts {
-    /// Why this run proves too little, if it does: a promised kind of crash was rare.
+    /// Returns the reason why this run proves too little, if a required kind of crash was too rare.
     pub fn invalid(&self) -> Option<String> {
         let least = (self.images / 500).max(1);
         let kinds = Kind::ALL.map(|kind| {
@@ -291,14 +298,14 @@ impl fmt::Display for Counts {
     }
 }
 
-/// A crash that lost something.
+/// A failed check of the crash proof.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// Repeats it.
+    /// The seed that reproduces the failure.
     pub seed: u64,
-    /// The image of that seed, counted from 1.
+    /// The number of the failing crash image within that seed, counted from 1.
     pub image: u64,
-    /// What was wrong.
+    /// A description of the failed check.
     pub message: String,
 }
 
@@ -312,14 +319,14 @@ impl fmt::Display for Failure {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Coverage {
-    /// The images, by what the log, the checkpoints and the groups were doing.
+    /// The crash images, counted by what the log, the checkpoints and the groups were doing.
     pub counts: Counts,
     /// The work on sorted runs.
     pub runs: RunCounts,
 }
 
 impl Coverage {
-    /// Returns the reason why this run proves too little, if a promised kind of crash or step was rare.
+    /// Returns the reason why this run proves too little, if a required kind of crash or step was too rare.
     pub fn invalid(&self) -> Option<String> {
         let reasons = [self.counts.invalid(), self.runs.invalid(self.counts.images)];
         reasons
@@ -336,6 +343,10 @@ impl fmt::Display for Coverage {
 }
 
 /// Runs [`prove_seed`], and returns only its [`Counts`].
+///
+/// # Errors
+///
+/// Returns the first check that failed.
 pub fn prove(seed: u64, bug: Option<Bug>) -> Result<Counts, Failure> {
     prove_seed(seed, bug.map(AnyBug::Store)).map(|coverage| coverage.counts)
 }
@@ -346,7 +357,8 @@ pub fn prove_many(seed: u64, images: u64, jobs: usize, bug: Option<Bug>) -> (Cou
     (coverage.counts, failure)
 }
 
-/// Runs one chain of lives, and returns what it has exercised. The result depends only on the arguments.
+/// Runs the crash proof for one seed, and returns what it has exercised. The result depends only on the
+/// arguments.
 ///
 /// # Errors
 ///
@@ -355,7 +367,7 @@ pub fn prove_seed(seed: u64, bug: Option<AnyBug>) -> Result<Coverage, Failure> {
     prove_with_images(seed, bug, IMAGES)
 }
 
-/// Runs [`prove_seed`] with about this many images of each life.
+/// Runs [`prove_seed`] with about `images_per_life` crash images for each run of the node.
 pub(crate) fn prove_with_images(
     seed: u64,
     bug: Option<AnyBug>,
@@ -385,7 +397,8 @@ pub(crate) fn prove_with_images(
     Ok(Coverage { counts, runs })
 }
 
-/// Runs chains from `seed` on with `jobs` threads, until they have verified this many `images` or one of them fails.
+/// Runs the crash proof for consecutive seeds from `seed`, on `jobs` threads. Stops when `images` crash
+/// images are verified or a seed fails.
 pub fn prove_seeds(seed: u64, images: u64, jobs: usize, bug: Option<AnyBug>) -> (Coverage, Option<Failure>) {
     let next = AtomicU64::new(seed);
     let is_over = AtomicBool::new(false);
@@ -417,18 +430,19 @@ pub fn prove_seeds(seed: u64, images: u64, jobs: usize, bug: Option<AnyBug>) -> 
     total.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A place where the power may be cut.
+/// A point in a run at which the power may be cut, with the state of the disk and the node at that point.
 struct Cut {
     kind: Kind,
     remains: Remains,
     is_open: bool,
     acknowledged: usize,
     submitted: usize,
-    /// The number of attempts at a task that had ended. See `Progress::tasks`.
+    /// The number of attempts at a checkpoint or a merge step that had completed. See `Progress::tasks`.
     attempts: usize,
-    /// The task that was under way. It is known only once it has ended.
+    /// The task that was in progress. It is filled in later, because its kind is known only once it has
+    /// completed.
     task: Option<Task>,
-    /// Whether a sweep of this life had ended.
+    /// Whether a sweep had completed earlier in this run of the node.
     is_swept: bool,
 }
 
@@ -446,14 +460,16 @@ impl Cut {
         }
     }
 
-    /// Returns the class whose cuts share their images.
+    /// Returns the class of this cut. The cuts of one class share a budget of crash images.
     fn class(&self) -> (Kind, Option<Task>) {
         (self.kind, self.task)
     }
 }
 
-/// Shares about `wanted` images among the cuts, by chance. A class of cuts gets a share that grows only with the square
-/// root of its weight, so the many writes of merges leave images for short moments.
+/// Distributes about `wanted` crash images among the cuts at random, and returns the number for each cut.
+///
+/// The share of a class grows only with the square root of its weight, so the many writes of merges do not
+/// crowd out short phases.
 fn share_images(cuts: &[Cut], wanted: u64, random: &mut Random) -> Vec<u64> {
     let mut weights = BTreeMap::<_, u64>::new();
     for cut in cuts {
@@ -468,10 +484,10 @@ fn share_images(cuts: &[Cut], wanted: u64, random: &mut Random) -> Vec<u64> {
     images.collect()
 }
 
-/// Tells kinds apart.
+/// Determines the `Kind` of each disk operation.
 struct Classifier {
     opening: Kind,
-    /// Where the last record began.
+    /// The disk offset of the last log record that was written.
     last_record: u64,
 }
 
@@ -537,7 +553,8 @@ impl Chain {
         }
     }
 
-    /// One life and the images of its cuts; one of them goes on to the next life.
+    /// Runs the node once, and verifies the crash images of that run. Returns one of the images with its
+    /// model, as the starting point of the next run.
     fn live(&mut self, disk: SimDisk, before: Model) -> Result<(SimDisk, Model), String> {
         let disk = Arc::new(disk);
         let mut script = Script::by_chance(&mut self.random);
@@ -559,7 +576,8 @@ impl Chain {
         for batch in progress.batches() {
             opened.submit(batch);
         }
-        // Only the end of a clean stop leaves closed files for the next life to reopen.
+        // Favor the last cut, because only a completed clean shutdown leaves closed files for the next run to
+        // reopen.
         let successor = match self.random.below(3) < 1 + u64::from(is_closed) {
             true => cuts.len() - 1,
             false => self.random.index(cuts.len()),
@@ -571,7 +589,7 @@ impl Chain {
         Ok(next)
     }
 
-    /// Counts the `tasks` of a life, and gives each cut the one that it interrupts.
+    /// Counts the `tasks` of one run, and labels each cut with the task that it interrupts.
     fn name_tasks(&mut self, cuts: &mut [Cut], tasks: &[Option<Task>]) {
         for task in tasks.iter().flatten() {
             *self.runs.steps.entry(*task).or_default() += 1;
@@ -585,7 +603,8 @@ impl Chain {
         }
     }
 
-    /// The state file of one moment beside the log of another is refused, or has everything that this log had acknowledged.
+    /// Opens the state file from one moment with the log from another. Checks that the pair is either
+    /// rejected, or recovers everything that the log had acknowledged.
     fn mix(&mut self, cuts: &[Cut], opened: &Model) -> Result<(), String> {
         let cuts: Vec<&Cut> = cuts.iter().filter(|cut| cut.is_open).collect();
         let mut random = self.random.fork();
@@ -682,7 +701,8 @@ impl Chain {
         Ok((disk, model))
     }
 
-    /// One image: crashes in a row, then a recovery that is verified, and a second one that must find the same.
+    /// Builds and checks one crash image. After one or more consecutive crashes, a recovery is verified, and
+    /// a second recovery must find the same state.
     fn examine(&mut self, cut: &Cut, model: &Model) -> Result<(SimDisk, Model), String> {
         let mut random = self.random.fork();
         let mut losses = Losses::default();
@@ -709,7 +729,8 @@ impl Chain {
         let found = quietly(|| self.verify(&disk, &model, &mut random))
             .map_err(|message| format!("{:?}, {depth} crashes: {message}", cut.kind))?;
         if disk.remains().is_certain() {
-            // Nothing else may be found there ever again. Nobody was told of this start, though.
+            // With no unsynced changes, every later recovery must find exactly this state. Keep the old
+            // incarnation, because the verification ran on a copy of the disk.
             let incarnation = model.incarnation;
             model = found;
             model.incarnation = incarnation;
@@ -724,7 +745,8 @@ impl Chain {
         Ok((disk, model))
     }
 
-    /// Cuts the power again while the node recovers, or right after it did: then what it found counts as told.
+    /// Cuts the power again during recovery or just after it. If the recovery completed, the state that it
+    /// found counts as acknowledged.
     fn crash_again(&self, disk: &SimDisk, model: &mut Model, random: &mut Random) -> Result<SimDisk, String> {
         let disk = Arc::new(disk.kill());
         disk.fail_at(random.below(RECOVERY_OPERATIONS));
@@ -740,7 +762,8 @@ impl Chain {
         }
     }
 
-    /// The model as of what is found.
+    /// Recovers the image twice, with a crash in between, and checks both results. Returns the model updated
+    /// to the recovered state.
     fn verify(&mut self, disk: &SimDisk, model: &Model, random: &mut Random) -> Result<Model, String> {
         let first = Arc::new(disk.kill());
         let mut world = open(&first, model.clone(), self.setting(Script::default()))?;
@@ -772,7 +795,7 @@ impl Chain {
     }
 }
 
-/// Opens a world; a failed check is an error.
+/// Opens a scripted node on `disk`, and converts a failure to open into a message.
 fn open(disk: &Arc<SimDisk>, model: Model, setting: Setting) -> Result<World, String> {
     World::open_with(Arc::clone(disk) as _, model, setting).map_err(|error| match error {
         OpenError::Io { action, source } => format!("not opened: {action}: {source}"),
@@ -790,7 +813,7 @@ fn check_integrity(disk: &SimDisk) -> Result<(), String> {
     }
 }
 
-/// A dead process closes nothing.
+/// Drops the node as if its process had died. The power is cut first, so that nothing is closed cleanly.
 fn end(world: World, disk: &SimDisk) {
     disk.cut_power();
     drop(world);
@@ -807,7 +830,7 @@ fn watch(disk: &SimDisk, model: &Model, progress: &Arc<Progress>, cuts: &Cuts) {
     });
 }
 
-/// A panic, or the end of the process, is an error.
+/// Runs `what`, and converts a panic or a simulated process exit into an error.
 fn quietly<T>(what: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(what)).unwrap_or_else(|payload| Err(told(&*payload)))
 }

@@ -1,6 +1,10 @@
-//! A disk in memory that forgets: un-synced writes are lost, kept or torn at a crash, by seed; calls fail on demand.
-//! For tests and simulators; deterministic. It holds both files of a store, as `recovery/one_disk.rs` lays them out; a sync of one does
-//! nothing for the other.
+//! Simulates a disk in memory, for crash tests and simulators.
+//!
+//! In a crash, each unsynced write is lost, kept or torn, as determined by a seed. Individual calls can be
+//! made to fail. The simulation is deterministic.
+//!
+//! The disk holds both files of a store in the layout of `recovery/one_disk.rs`. Syncing one file does not
+//! make the writes to the other durable.
 
 use super::random::Random;
 use crate::disk::Disk;
@@ -13,17 +17,18 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 const PAGE: usize = 4096;
 static ZEROS: [u8; PAGE] = [0; PAGE];
-/// What a disk writes whole or not at all.
+/// The size of a sector, which the disk writes atomically.
 const SECTOR: usize = 512;
 
-/// Contents of a file: absent pages are zeros. Copies share pages until one of them is written.
+/// The contents of a sparse file. Absent pages read as zeros, and clones share a page until one of them
+/// writes to it.
 #[derive(Clone, Debug, Default)]
 struct Contents {
     len: u64,
     pages: BTreeMap<u64, Arc<[u8; PAGE]>>,
 }
 
-/// Something that no sync covered yet.
+/// A change to the disk that has not been synced yet.
 #[derive(Clone, Debug)]
 enum Change {
     Write(u64, Arc<[u8]>),
@@ -32,7 +37,7 @@ enum Change {
 }
 
 impl Change {
-    /// Where it begins; `None`: it is of the length.
+    /// Returns the offset at which the change starts, or `None` if it changes the length.
     fn start(&self) -> Option<u64> {
         match self {
             Change::Write(offset, _) => Some(*offset),
@@ -45,36 +50,37 @@ impl Change {
 /// One call that changes the disk or makes changes durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// `write_at` of this range.
+    /// A call of `write_at` for this range.
     Write(Range<u64>),
-    /// `write_durable` of this range.
+    /// A call of `write_durable` for this range.
     WriteDurable(Range<u64>),
-    /// `set_len`.
+    /// A call of `set_len` with this length.
     SetLen(u64),
-    /// `clear`.
+    /// A call of `clear` or `punch` for this range.
     Clear(Range<u64>),
-    /// `sync`.
+    /// A call of `sync` or `sync_range`.
     Sync,
 }
 
-/// How a call fails.
+/// A way in which a disk call can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The power is cut during it: everything afterwards fails too.
+    /// The power is cut during the call. All later calls fail too.
     PowerCut,
-    /// An error, and nothing was done.
+    /// The call returns an error and has no effect.
     Refused,
-    /// An error after a part of it was done; syncs do nothing.
+    /// A write stores half of its data and returns an error. Other calls fail without any effect.
     Short,
-    /// The disk is full, after a part of it was done; syncs do nothing.
+    /// A write stores half of its data and reports a full disk. Other calls report it without any effect.
     Full,
-    /// What should have become durable never will, though reads still see it: as an operating system that drops the
-    /// dirty mark of pages it could not write. Calls that do not sync: as `Refused`.
+    /// A sync fails, and its data never becomes durable although reads still see it. This models an operating
+    /// system that marks pages as clean after it failed to write them. Calls that do not sync fail as with
+    /// `Refused`.
     SyncFailed,
 }
 
 impl Fault {
-    /// Every way a call can fail while the system lives.
+    /// All faults after which the system keeps running.
     pub const WITHOUT_POWER_CUT: [Fault; 4] = [Fault::Refused, Fault::Short, Fault::Full, Fault::SyncFailed];
 
     fn error(self) -> io::Error {
@@ -86,11 +92,11 @@ impl Fault {
     }
 }
 
-/// The moment before a call takes effect, as its watcher sees it.
+/// The state of the disk just before a call takes effect, as passed to the callback of [`SimDisk::watch`].
 pub struct Moment<'a> {
-    /// The call.
+    /// The call that is about to take effect.
     pub operation: Operation,
-    /// Changing calls before it.
+    /// The number of earlier calls that changed or synced the disk.
     pub number: u64,
     inner: &'a Simulated,
     change: Option<&'a Change>,
@@ -103,7 +109,7 @@ impl fmt::Debug for Moment<'_> {
 }
 
 impl Moment<'_> {
-    /// What a crash during this call leaves something of.
+    /// Returns the data that could survive a crash during this call.
     pub fn remains(&self) -> Remains {
         let mut remains = self.inner.remains();
         remains.pending.extend(self.change.cloned());
@@ -115,19 +121,19 @@ type Watch = Box<dyn FnMut(&Moment<'_>) + Send>;
 
 #[derive(Default)]
 struct Simulated {
-    /// What reads see.
+    /// The contents that reads return.
     current: Contents,
-    /// What certainly survives.
+    /// The contents that are certain to survive a crash.
     durable: Contents,
-    /// What lies between them, in order.
+    /// The unsynced changes that lead from `durable` to `current`, in order.
     pending: Vec<Change>,
-    /// Changing calls so far.
+    /// The number of calls so far that changed or synced the disk.
     operations: u64,
     reads: u64,
     fault: Option<(u64, Fault)>,
     failing_read: Option<u64>,
     is_dead: bool,
-    /// Reads see something that will never be durable.
+    /// Whether reads can see data that will never be durable, because a sync failed.
     is_poisoned: bool,
     watch: Option<Watch>,
 }
@@ -153,33 +159,34 @@ impl fmt::Debug for SimDisk {
 }
 
 impl SimDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> SimDisk {
         SimDisk::default()
     }
 
-    /// Makes the changing call number `operation` (counted from 0 over the disk's life) fail halfway, and everything
-    /// after it fail too: the power is cut there.
+    /// Cuts the power during call number `operation`, so that this call and all later ones fail. Calls that
+    /// change or sync the disk are counted from 0.
     pub fn fail_at(&self, operation: u64) {
         self.fail(operation, Fault::PowerCut);
     }
 
-    /// Makes the changing call number `operation` fail; unless the power is cut, later ones work.
+    /// Makes call number `operation` fail with `fault`, counting the calls that change or sync the disk.
+    /// Later calls work, unless the fault is a power cut.
     pub fn fail(&self, operation: u64, fault: Fault) {
         self.lock().fault = Some((operation, fault));
     }
 
-    /// Makes the read number `read` (counted from 0 over the disk's life) fail; later ones work.
+    /// Makes read number `read` fail, counted from 0 since the disk was created. Later reads work.
     pub fn fail_read(&self, read: u64) {
         self.lock().failing_read = Some(read);
     }
 
-    /// From now on no call that changes the disk returns, until `go_on`.
+    /// Makes all calls that change or sync the disk block until [`SimDisk::go_on`] is called.
     pub fn hang(&self) {
         *self.is_hanging.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
-    /// Ends `hang`.
+    /// Unblocks the calls that [`SimDisk::hang`] has blocked.
     pub fn go_on(&self) {
         *self.is_hanging.lock().unwrap_or_else(PoisonError::into_inner) = false;
         self.goes_on.notify_all();
@@ -191,49 +198,52 @@ impl SimDisk {
         drop(waited.unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// From now on every call fails.
+    /// Cuts the power, so that all later reads, writes and syncs fail.
     pub fn cut_power(&self) {
         let mut inner = self.lock();
         inner.is_dead = true;
         inner.watch = None;
     }
 
-    /// Changing calls so far.
+    /// Returns the number of calls so far that changed or synced the disk.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
 
-    /// Reads so far.
+    /// Returns the number of reads so far.
     pub fn reads(&self) -> u64 {
         self.lock().reads
     }
 
-    /// True once the power was cut.
+    /// Returns `true` if the power has been cut.
     pub fn is_dead(&self) -> bool {
         self.lock().is_dead
     }
 
-    /// Shows every changing call to `watch` before it takes effect. The watcher must not call the disk.
+    /// Calls `watch` before each call that changes or syncs the disk takes effect. The callback must not call
+    /// the disk.
     pub fn watch(&self, watch: impl FnMut(&Moment<'_>) + Send + 'static) {
         self.lock().watch = Some(Box::new(watch));
     }
 
-    /// Ends `watch`.
+    /// Removes the callback that [`SimDisk::watch`] has set.
     pub fn unwatch(&self) {
         self.lock().watch = None;
     }
 
-    /// What a crash now leaves something of.
+    /// Returns the data that could survive a crash at this moment.
     pub fn remains(&self) -> Remains {
         self.lock().remains()
     }
 
-    /// What the next start finds after a crash now: every un-synced change survives or not, torn or whole, by seed.
+    /// Returns the disk as a restart would find it after a power cut now. `seed` determines whether each
+    /// unsynced change is lost, torn or kept.
     pub fn crash(&self, seed: u64) -> SimDisk {
         self.remains().crash(&mut Random::new(seed)).0
     }
 
-    /// What the next start finds when the process died but the system lived: everything, as un-synced as it was.
+    /// Returns the disk as a restart would find it if only the process died. All changes are visible, and
+    /// unsynced ones remain unsynced.
     pub fn kill(&self) -> SimDisk {
         let inner = self.lock();
         SimDisk::from(Simulated {
@@ -245,7 +255,11 @@ impl SimDisk {
         })
     }
 
-    /// Flips one bit, durably: the medium decays.
+    /// Flips one bit durably, to simulate decay of the medium.
+    ///
+    /// # Panics
+    ///
+    /// Panics in a debug build if `bit` is greater than 7.
     pub fn flip_bit(&self, offset: u64, bit: u8) {
         let mut inner = self.lock();
         let Simulated { current, durable, .. } = &mut *inner;
@@ -256,7 +270,7 @@ impl SimDisk {
         }
     }
 
-    /// The places of all blocks of 4096 bytes that hold something other than zeros, in order.
+    /// Returns the offsets of all 4096-byte blocks that are not all zeros, in ascending order.
     pub fn blocks(&self) -> Vec<u64> {
         let is_used = |bytes: &[u8; PAGE]| bytes.iter().any(|byte| *byte != 0);
         let inner = self.lock();
@@ -312,7 +326,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    /// Every other page counts as cached, so that tests take both ways of reading.
+    /// Treats every second page as cached, so that tests exercise both read paths.
     fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
         (offset / PAGE as u64).is_multiple_of(2) && self.read_at(offset, out).is_ok()
     }
@@ -374,7 +388,8 @@ impl Disk for SimDisk {
         fault.map_or(Ok(()), |fault| Err(fault.error()))
     }
 
-    /// Pages that hold what was never written anywhere else are read from the medium again.
+    /// Drops `range` from the simulated page cache, so that reads stop seeing data that a failed sync has
+    /// lost.
     fn forget(&self, range: Range<u64>) {
         let mut inner = self.lock();
         if inner.is_poisoned {
@@ -385,7 +400,7 @@ impl Disk for SimDisk {
 }
 
 impl Simulated {
-    /// How the call that begins fails, if it does.
+    /// Counts a call and reports it to the watcher. Returns the fault with which the call must fail, if any.
     fn begin(&mut self, operation: Operation, change: Option<&Change>) -> Option<Fault> {
         let number = self.operations;
         self.operations += 1;
@@ -426,38 +441,39 @@ impl Simulated {
     }
 }
 
-/// What a crash leaves something of: what is durable, and the changes of which anything may survive.
+/// The data that could survive a crash: the durable contents, and the unsynced changes, any of which may be
+/// lost.
 #[derive(Clone, Debug)]
 pub struct Remains {
     durable: Contents,
     pending: Vec<Change>,
 }
 
-/// What became of the un-synced changes in a crash.
+/// The outcome of a crash for the unsynced changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
-    /// Changes of which nothing survived.
+    /// The number of changes that were lost entirely.
     pub lost: usize,
-    /// Changes of which some sectors survived.
+    /// The number of writes of which only some sectors survived.
     pub torn: usize,
-    /// Changes that survived whole.
+    /// The number of changes that survived entirely.
     pub kept: usize,
-    /// A later change survived that followed one that did not.
+    /// Whether a change survived although an earlier one was lost.
     pub is_reordered: bool,
 }
 
-/// Which of the un-synced changes survive.
+/// The pattern that decides which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
-    /// Each one by its own chance: lost, torn or whole.
+    /// Each change is independently lost, torn or kept.
     Mixed,
     None,
     All,
-    /// All before this one; of this one, some sectors.
+    /// The changes before this index survive, the one at it is torn, and later ones are lost.
     Until(usize),
-    /// Only this one, of which some sectors may be missing.
+    /// Only the change at this index survives, and it may be torn.
     Only(usize),
-    /// All but this one, of which some sectors may survive.
+    /// All changes survive except the one at this index, which is lost or torn.
     AllBut(usize),
 }
 
@@ -467,7 +483,7 @@ impl Fate {
             return Fate::None;
         }
         let one = random.index(pending);
-        // The call under way is the one whose fate matters most often.
+        // Favor the call that is in progress, because its outcome matters most often.
         let one = if random.one_in(2) { pending - 1 } else { one };
         match random.below(8) {
             0..3 => Fate::Mixed,
@@ -504,7 +520,8 @@ enum Survival {
 }
 
 impl Remains {
-    /// What the next start finds after a power cut, and what it cost.
+    /// Simulates a power cut. Returns the disk that a restart finds, and the outcome for the unsynced
+    /// changes.
     pub fn crash(&self, random: &mut Random) -> (SimDisk, Losses) {
         let fate = Fate::by_chance(self.pending.len(), random);
         let mut contents = self.durable.clone();
@@ -526,8 +543,8 @@ impl Remains {
         (disk, losses)
     }
 
-    /// What the next start finds when only the process died: the call under way was done or not, the rest is there,
-    /// none of it more durable than it was.
+    /// Returns the disk that a restart finds if only the process died. The call in progress may or may not
+    /// have taken effect. All other changes are visible, and unsynced ones remain unsynced.
     pub fn kill(&self, random: &mut Random) -> SimDisk {
         let mut remains = self.clone();
         if random.one_in(2) {
@@ -541,7 +558,7 @@ impl Remains {
         })
     }
 
-    /// The state file of these remains, beside the log of others.
+    /// Combines the state file of `self` with the log of `other`.
     pub fn with_log_of(&self, other: &Remains) -> Remains {
         let log = LOG_AT..MARKER_AT;
         let is_log = |change: &&Change| change.start().is_some_and(|at| log.contains(&at));
@@ -552,7 +569,7 @@ impl Remains {
         Remains { durable, pending }
     }
 
-    /// True when nothing is un-synced.
+    /// Returns `true` if there are no unsynced changes, so a crash has only one possible outcome.
     pub fn is_certain(&self) -> bool {
         self.pending.is_empty()
     }
@@ -573,7 +590,8 @@ impl Contents {
         }
     }
 
-    /// Applies what a crash leaves of one change; only writes tear. Says what that was.
+    /// Applies the part of `change` that survives a crash, and returns the actual outcome. Only writes can be
+    /// torn.
     fn apply_some(&mut self, change: &Change, survival: Survival, random: &mut Random) -> Survival {
         match (change, survival) {
             (_, Survival::Lost) => Survival::Lost,
@@ -654,7 +672,7 @@ impl Contents {
         self.len = len;
     }
 
-    /// Takes whole pages from another file's contents.
+    /// Replaces the pages that overlap `range` with those of `other`.
     fn copy(&mut self, other: &Contents, range: Range<u64>) {
         let pages = range.start / PAGE as u64..range.end.div_ceil(PAGE as u64);
         self.clear(pages.start * PAGE as u64, pages.end * PAGE as u64);

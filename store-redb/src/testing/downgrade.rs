@@ -1,4 +1,4 @@
-//! Moves all rows of an open store into the tables of format 2, so that any test can go on with a conversion.
+//! Moves all rows of an open store into the tables of format 2, so that any test can exercise the conversion.
 
 use crate::database::tables::{CHUNKS, DATA, StorageFailure, seal};
 use crate::format::codec::put_varint;
@@ -7,13 +7,13 @@ use crate::store::Store;
 use redb::WriteTransaction;
 use std::sync::Arc;
 
-/// Format 2 cut longer values into chunks.
+/// The largest value that format 2 stored in its row. Longer values were split into chunks.
 const INLINE_BYTES_MAX: usize = 2048;
 /// The size of a chunk and its key in format 2.
 const CHUNK_ROW_BYTES: usize = 4040;
 
-/// Rewrites all stored rows as format 2 stored them, in one durable commit. Call it just after the store was opened,
-/// before any thread or step runs. A failure of the disk ends the process as usual.
+/// Rewrites all stored rows in format 2, in one durable commit. Call it just after the store was opened,
+/// before any thread or step runs. A disk failure exits the process as usual.
 pub fn downgrade(store: &Store) {
     let engine = &store.engine;
     let rewritten = engine.writer().publish(

@@ -1,5 +1,7 @@
-//! What happens to a scripted node's groups besides writes: births, splits, snapshots that arrive, removals; and the
-//! deletion of what they leave behind. Each is an operation by chance, whose outcome the model knows.
+//! Generates random lifecycle events for the groups of a scripted node.
+//!
+//! The events (*fates*) are replica creations, splits, snapshot installs and removals, followed by the
+//! deletion of the rows that they leave behind. The model knows the expected outcome of each.
 
 use super::history::{
     Arrival, CHILD_BASE, Contents, Groups, Log, Newborn, Origin, Said, SplitOff, membership, replica,
@@ -20,26 +22,27 @@ use std::fmt;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-/// Groups of a node, at most, besides those of its script.
+/// The number of groups at which a node stops creating random ones. The script's fixed groups are created
+/// regardless.
 const GROUPS_MAX: usize = 12;
 
-/// A piece of a snapshot has fewer rows.
+/// The maximum number of rows in one piece of a snapshot.
 const PIECE_ROWS: u64 = 12;
 
-/// What happened to groups in one life.
+/// Counts of the group lifecycle events in one run of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lived {
-    /// Snapshots installed.
+    /// The number of snapshots installed.
     pub installs: u64,
-    /// Snapshots that were not, because the log was further.
+    /// The number of snapshots that were not installed, because the log was already ahead of them.
     pub stale_installs: u64,
-    /// Splits applied.
+    /// The number of splits applied.
     pub splits: u64,
-    /// Groups removed.
+    /// The number of replicas removed.
     pub burials: u64,
-    /// Groups that came back as a later replica.
+    /// The number of removed groups that were created again with a higher replica ID.
     pub rebirths: u64,
-    /// Steps of the merge thread.
+    /// The number of steps of the merge thread.
     pub tidied: u64,
 }
 
@@ -64,25 +67,27 @@ impl fmt::Display for Lived {
     }
 }
 
-/// A snapshot on its way in.
+/// An incoming snapshot that is being staged.
 #[derive(Debug)]
 pub(super) struct Arriving {
     group: GroupId,
     replica: ReplicaId,
     staging: Staging,
-    /// Not offered yet.
+    /// The pieces that have not been passed to the store yet.
     pieces: VecDeque<Rows>,
     contents: Contents,
 }
 
 impl World {
-    /// True once in so many times as the script says.
+    /// Returns `true` with a chance of one in `rarer` times the script's `fate_one_in`, or never if that is
+    /// 0.
     fn is_fated(&mut self, rarer: u64) -> bool {
         let one_in = self.setting.script.fate_one_in * rarer;
         one_in > 0 && self.model.random.one_in(one_in)
     }
 
-    /// Snapshots arrive piece by piece; what is staged or dead waits for its transaction.
+    /// Randomly starts incoming snapshots, passes their next pieces to the store, and runs a step of the
+    /// merge thread.
     pub(super) fn stage_some(&mut self) {
         let groups: Vec<GroupId> = self.running.keys().copied().collect();
         for group in groups {
@@ -124,8 +129,8 @@ impl World {
         });
     }
 
-    /// Who begins to exist with a worker's next batch: children that were split off, the script's own groups, those
-    /// that come back, and replicas that know nothing yet.
+    /// Returns the replica creations for a worker's next batch. They cover children of splits, the script's
+    /// fixed groups, removed groups that return, and new groups, which may be uninitialized.
     pub(super) fn births(&mut self, worker: usize, next: &mut Groups) -> Batch {
         let children = std::mem::take(&mut self.unborn[worker]);
         let mut born = children;
@@ -155,7 +160,7 @@ impl World {
             .collect()
     }
 
-    /// Nobody lives there, and nobody is being removed.
+    /// Returns `true` if `group` has no replica on this node, not even one that is being removed.
     fn is_free(&self, group: GroupId, next: &Groups) -> bool {
         !next.logs.contains_key(&group) && !self.running.contains_key(&group)
     }
@@ -164,16 +169,18 @@ impl World {
         self.running.len() < GROUPS_MAX
     }
 
-    /// An id that no group ever had.
+    /// Returns a random new group ID that maps to the worker `of`, or to a random worker.
     fn new_group(&mut self, of: Option<usize>) -> GroupId {
         let random = &mut self.model.random;
         let worker = of.map_or_else(|| random.below(WORKERS as u64), |worker| worker as u64);
-        // Each life draws the same numbers as the one before.
+        // Include the incarnation, because each run of the node draws the same random numbers as the previous
+        // one.
         let number = (self.model.incarnation << 24) + 1000 + random.below(1 << 20);
         GroupId(number * WORKERS as u64 + worker)
     }
 
-    /// With members or without: such a replica only votes, until a split or a snapshot makes it a member.
+    /// Creates a replica, randomly with or without a membership. Without one, it only votes until a split or
+    /// a snapshot initializes it.
     fn bear_some(&mut self, worker: usize, group: GroupId, replica: ReplicaId) -> Newborn {
         let members = match self.model.random.one_in(2) {
             true => membership(group, 0),
@@ -194,7 +201,8 @@ impl World {
         }
     }
 
-    /// By chance the last of a write's entries splits its group. The child's replica may exist before, and vote.
+    /// Randomly replaces the last entry of a write with a split. May also return the creation of an
+    /// uninitialized replica of the child, which can vote before the split is applied.
     pub(super) fn split_some(
         &mut self,
         worker: usize,
@@ -231,7 +239,8 @@ impl World {
         })
     }
 
-    /// The parent applied the split, and the child does not exist yet: it is born with the worker's next batch.
+    /// Schedules the creation of a split's child for the worker's next batch. Called when the parent has
+    /// applied the split and the child does not exist yet.
     pub(super) fn split_off(&mut self, worker: usize, parent: GroupId, log: &Log, at: u64, split: &SplitOff) {
         let newest = self.model.newest();
         let before = newest.logs.get(&split.child);
@@ -258,7 +267,8 @@ impl World {
         self.unborn[worker].push(newborn);
     }
 
-    /// Snapshots that are complete take their groups' places; and their names for the store.
+    /// Randomly selects completely staged snapshots for the worker's next batch. Returns their installs and
+    /// their staging IDs.
     pub(super) fn installs(
         &mut self,
         worker: usize,
@@ -270,7 +280,7 @@ impl World {
             let running = self.running.get(&arriving.group);
             let is_current = |running: &&Running| running.replica == arriving.replica && running.is_usual();
             let Some(running) = running.filter(is_current) else {
-                continue; // abandoned
+                continue; // Dropping the snapshot abandons it.
             };
             let is_mine = running.worker == worker && next.logs.contains_key(&arriving.group);
             let is_complete = self.sabotage.takes_unstaged() || arriving.staging.is_durable();
@@ -292,7 +302,8 @@ impl World {
         (said, stagings)
     }
 
-    /// What a snapshot brings: mostly something newer than the log, now and then something older.
+    /// Chooses the position and the metadata of a snapshot. It is usually ahead of the group's commit index,
+    /// and sometimes stale.
     fn arrival(&mut self, arriving: &Arriving, log: &Log) -> Arrival {
         let group = arriving.group;
         let running = self.running.get_mut(&group).expect("seen by the caller");
@@ -321,7 +332,8 @@ impl World {
         }
     }
 
-    /// An install is durable.
+    /// Handles the completion of a snapshot install, and checks that it took effect exactly if it was
+    /// expected to.
     pub(super) fn installed(&mut self, worker: usize, group: GroupId, is_installed: bool) {
         let running = self.running.get_mut(&group).expect("it waits for this");
         let doing = std::mem::replace(&mut running.doing, Doing::Usual);
@@ -341,7 +353,8 @@ impl World {
         self.lived.stale_installs += u64::from(!is_installed);
     }
 
-    /// No child needs this group's replay, not even one that this batch bears.
+    /// Returns `true` if no split's child depends on replaying this group's log, including the children that
+    /// `births` creates.
     fn is_settled(&self, group: GroupId, births: &[Said]) -> bool {
         let is_parent = |said: &Said| match said {
             Said::Born(newborn) => newborn.split.is_some_and(|split| split.parent == group),
@@ -350,7 +363,7 @@ impl World {
         !births.iter().any(is_parent) && self.storages[0].is_settled(group)
     }
 
-    /// Who is removed with a worker's next batch.
+    /// Randomly selects replicas to remove, and returns their tombstones for the worker's next batch.
     pub(super) fn burials(&mut self, worker: usize, said: &[Said], next: &Groups) -> Batch {
         let mine = self
             .running
@@ -374,7 +387,7 @@ impl World {
         buried
     }
 
-    /// The tombstones of these batches are durable.
+    /// Discards the state of the groups whose tombstones are in the `durable` batches.
     pub(super) fn forget_buried(&mut self, durable: &[(usize, BatchId)]) {
         for (worker, batch, group) in std::mem::take(&mut self.leaving) {
             if durable.contains(&(worker, batch)) {
@@ -386,7 +399,7 @@ impl World {
         }
     }
 
-    /// Whether groups share slots, and whether rows are left that nobody maps.
+    /// Returns whether any groups share a slot, and whether rows remain that belong to no group.
     pub(super) fn sharing(&self) -> (bool, bool) {
         let index = lock(&self.store.engine.log.index);
         let mut slots = BTreeSet::new();
@@ -401,7 +414,12 @@ impl World {
         (is_shared, self.store.engine.has_unmapped_rows())
     }
 
-    /// Once checkpoints and deletions had their turn, redb holds what groups have, and nothing else.
+    /// Runs two checkpoints and all background work, and then checks that the state file holds only the rows
+    /// of existing groups.
+    ///
+    /// # Panics
+    ///
+    /// Panics if rows are missing or left over, or if pages have leaked.
     pub fn check_nothing_left(&mut self) {
         self.arriving.clear();
         (0..2).for_each(|_| self.checkpoint());
@@ -421,7 +439,8 @@ impl World {
     }
 }
 
-/// Such a replica is the child of a split to come: the split makes it a member, and nothing else happens to it before.
+/// Returns `true` if `group` is an uninitialized replica that a pending split will initialize. The script
+/// neither replaces nor removes such a replica.
 fn is_awaited(next: &Groups, group: GroupId) -> bool {
     let is_named = |parent: &Arc<Log>| parent.splits.iter().any(|(_, split)| split.child == group);
     let is_voter = next.logs.get(&group).is_some_and(|log| !log.is_initialised());

@@ -1,5 +1,8 @@
-//! What groups are after some ops: their logs, the states that the logs make, who was removed. A step at a time, as the
-//! rules of births, splits, installs and tombstones say (`DESIGN.md`, "Lifecycle"). Knows nothing of files or crashes.
+//! Models the state of a node's groups after a sequence of log operations.
+//!
+//! The model tracks each group's log, the key-value state that the log produces, and the tombstones. It
+//! applies one operation at a time, by the rules for replica creations, splits, snapshot installs and
+//! tombstones in section 6 of `DESIGN.md`. It does not model files or crashes.
 
 use bytes::Bytes;
 use multiraft::{
@@ -10,33 +13,33 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What applied entries make.
+/// The keys and values of one group.
 pub type Contents = BTreeMap<Vec<u8>, Bytes>;
 
-/// Where the logs of children begin.
+/// The entry ID after which the log of a split's child begins.
 pub(super) const CHILD_BASE: EntryId = EntryId {
     term: Term(5),
     index: Index(5),
 };
 
-/// The first bytes of a command that splits its group; no key of a script.
+/// The prefix that marks a command as a split. Scripts never use it as a key.
 const SPLITS: [u8; 8] = [0xff; 8];
 
-/// What a log begins with, all of it as of `base`.
+/// The initial state of a log, as of the entry `base`.
 #[derive(Debug)]
 pub struct Origin {
-    /// The log's entries follow this one.
+    /// The entry that precedes the log's first entry.
     pub base: EntryId,
-    /// Who is in the group.
+    /// The group's membership as of `base`.
     pub membership: Membership,
-    /// The state.
+    /// The group's keys and values as of `base`.
     pub contents: Arc<Contents>,
-    /// What committed entries make of it: in one history that never changes again.
+    /// A cache of the contents at committed indexes. Within one history, these never change.
     known: Mutex<BTreeMap<u64, Arc<Contents>>>,
 }
 
 impl Origin {
-    /// Of a log behind `base`.
+    /// Creates the initial state for a log whose entries follow `base`.
     pub fn new(base: EntryId, membership: Membership, contents: Contents) -> Arc<Origin> {
         Arc::new(Origin {
             base,
@@ -46,25 +49,25 @@ impl Origin {
         })
     }
 
-    /// The same, in another history.
+    /// Returns a copy with an empty cache, for a history that diverges from this one.
     fn again(&self) -> Arc<Origin> {
         Origin::new(self.base, self.membership.clone(), (*self.contents).clone())
     }
 }
 
-/// A split as its entry names it: these keys become the child's.
+/// A split command, which moves a range of keys to a child group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitOff {
-    /// The child.
+    /// The ID of the child group.
     pub child: GroupId,
-    /// Its replica on this node.
+    /// The ID of the child's replica on this node.
     pub replica: ReplicaId,
-    /// The keys that move.
+    /// The keys that move to the child.
     pub keys: Range<u64>,
 }
 
 impl SplitOff {
-    /// The entry that says so.
+    /// Encodes this split as a log entry.
     pub fn entry(&self, id: EntryId) -> Entry {
         let mut bytes = SPLITS.to_vec();
         for number in [self.child.0, self.replica.0, self.keys.start, self.keys.end] {
@@ -94,66 +97,66 @@ impl SplitOff {
         self.keys.start.to_be_bytes()[..] <= *key && *key < self.keys.end.to_be_bytes()[..]
     }
 
-    /// Everything of a state that becomes the child's.
+    /// Returns the rows of `contents` that move to the child.
     pub fn part(&self, contents: &Contents) -> Contents {
         let moved = contents.iter().filter(|(key, _)| self.moves(key));
         moved.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 }
 
-/// What applying an entry does.
+/// The effect of applying a log entry.
 #[derive(Debug)]
 pub enum Effect {
     /// Sets a key.
     Put(Bytes, Bytes),
     /// Removes a key.
     Delete(Bytes),
-    /// Keys become another group's.
+    /// Moves keys to another group.
     Split(SplitOff),
-    /// Nothing: no command, or of a key that a split took away.
+    /// Changes nothing, because the entry is not a command, or its key was moved away by a split.
     Nothing,
 }
 
-/// What a group's log must be, and everything that was ever committed in it.
+/// The expected log of a group, including the entries that the store has truncated.
 #[derive(Clone, Debug)]
 pub struct Log {
-    /// Whose.
+    /// The replica that the log belongs to.
     pub replica: ReplicaId,
-    /// What it begins with.
+    /// The state with which the log begins.
     pub origin: Arc<Origin>,
-    /// Term and vote.
+    /// The replica's term and vote.
     pub hard_state: HardState,
-    /// All since the origin, as if nothing were ever truncated.
+    /// All entries after the origin, as if the log were never truncated.
     pub entries: Vec<Entry>,
-    /// The splits among them, by index.
+    /// The splits among the entries, with their log indexes.
     pub splits: Vec<(u64, SplitOff)>,
-    /// The commit mark.
+    /// The commit index.
     pub commit: u64,
 }
 
 impl Log {
-    /// False: it only keeps a vote.
+    /// Returns `false` if the replica has no membership or state yet, and only stores a term and a vote.
     pub fn is_initialised(&self) -> bool {
         self.origin.base != EntryId::ZERO || !self.origin.membership.nodes.is_empty()
     }
 
-    /// The last entry's index.
+    /// Returns the index of the last entry.
     pub fn last(&self) -> u64 {
         self.origin.base.index.0 + self.entries.len() as u64
     }
 
-    /// Where the entry with this index stands in `entries`; of the base: where the first one does.
+    /// Returns the position in `entries` for a log index, or `None` if the index is at or before the origin.
     pub fn place(&self, index: u64) -> Option<usize> {
         let behind = index.checked_sub(self.origin.base.index.0 + 1)?;
         usize::try_from(behind).ok()
     }
 
-    /// The entry with this index.
+    /// Returns the entry at `index`, if the log has it.
     pub fn entry(&self, index: u64) -> Option<&Entry> {
         self.entries.get(self.place(index)?)
     }
 
-    /// The entry with this index, or the base.
+    /// Returns the ID of the entry at `index`, which may also be the origin's base.
     pub fn id(&self, index: u64) -> Option<EntryId> {
         match index == self.origin.base.index.0 {
             true => Some(self.origin.base),
@@ -161,13 +164,17 @@ impl Log {
         }
     }
 
-    /// The entries behind this index.
+    /// Returns the entries after `index`.
     pub fn behind(&self, index: u64) -> &[Entry] {
         let from = self.place(index + 1).unwrap_or(0);
         self.entries.get(from..).unwrap_or_default()
     }
 
-    /// What applying this entry does.
+    /// Returns the effect of applying `entry`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the entry is a command that neither [`command`] nor [`SplitOff::entry`] could have built.
     pub fn effect(&self, entry: &Entry) -> Effect {
         if let Some(split) = SplitOff::of(entry) {
             return Effect::Split(split);
@@ -186,7 +193,8 @@ impl Log {
         }
     }
 
-    /// What the entries up to `applied` make. They must be committed.
+    /// Returns the keys and values after applying the entries up to `applied`. Those entries must be
+    /// committed.
     pub fn contents(&self, applied: u64) -> Arc<Contents> {
         let mut known = self.origin.known.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = known.range(..=applied).next_back();
@@ -217,7 +225,7 @@ impl Log {
         }
     }
 
-    /// The membership as of `index`.
+    /// Returns the membership as of `index`.
     pub fn membership(&self, index: u64) -> &Membership {
         let entries = self.entries.iter().rev();
         let mut entries = entries.skip_while(|entry| entry.id.index.0 > index);
@@ -240,7 +248,7 @@ impl Log {
         self.splits.extend(splits);
     }
 
-    /// What an earlier existence of the same replica promised is kept.
+    /// Keeps the term and vote from an earlier existence of the same replica, if they are newer.
     fn keep_promises(&mut self, before: HardState) {
         let mine = self.hard_state;
         if before.term > mine.term || (before.term == mine.term && before.vote.is_some()) {
@@ -249,56 +257,56 @@ impl Log {
     }
 }
 
-/// A group that begins to exist.
+/// The creation of a replica.
 #[derive(Clone, Debug)]
 pub struct Newborn {
-    /// Which.
+    /// The replica's group.
     pub group: GroupId,
-    /// Its replica here.
+    /// The ID of the replica on this node.
     pub replica: ReplicaId,
-    /// What it begins with.
+    /// The state with which the replica's log begins.
     pub origin: Arc<Origin>,
-    /// Where it comes from.
+    /// The split that creates the replica, if any.
     pub split: Option<Split>,
 }
 
-/// A snapshot that takes a group's place.
+/// A snapshot install, which replaces a group's log and state.
 #[derive(Clone, Debug)]
 pub struct Arrival {
-    /// Whose.
+    /// The group whose state is replaced.
     pub group: GroupId,
-    /// What the log then begins with.
+    /// The snapshot's state, with which the new log begins.
     pub origin: Arc<Origin>,
-    /// Term and vote afterwards.
+    /// The replica's term and vote after the install.
     pub hard_state: HardState,
 }
 
-/// One op of a batch.
+/// One operation of a log batch.
 #[derive(Clone, Debug)]
 pub enum Said {
-    /// The group begins to exist.
+    /// Creates a replica.
     Born(Newborn),
-    /// A snapshot takes its place.
+    /// Installs a snapshot in place of a group's log and state.
     Installed(Arrival),
-    /// The group's log changes.
+    /// Writes entries, a hard state or a commit index to a group's log.
     Wrote {
-        /// Whose.
+        /// The group whose log is written.
         group: GroupId,
-        /// As which replica.
+        /// The replica that writes.
         replica: ReplicaId,
         /// A new term or vote.
         hard_state: Option<HardState>,
-        /// They replace everything from the first one's index on.
+        /// The new entries. They replace all entries from the first one's index onward.
         entries: Vec<Entry>,
-        /// The commit mark.
+        /// The commit index.
         commit: u64,
     },
-    /// The replica is removed.
+    /// Removes a replica with a tombstone.
     Buried(Tombstone),
 }
 
 impl Said {
-    /// How many entries it has.
+    /// Returns the number of log entries that this operation writes.
     pub fn entries(&self) -> usize {
         match self {
             Said::Wrote { entries, .. } => entries.len(),
@@ -306,13 +314,17 @@ impl Said {
         }
     }
 
-    /// True when it changes whether or as what a group exists.
+    /// Returns `true` if this operation creates, replaces or removes a replica.
     pub fn is_fate(&self) -> bool {
         !matches!(self, Said::Wrote { .. })
     }
 
-    /// Adds this op, with only the first `taken` of its entries, to what the groups are. The commit mark comes with
-    /// the last entry.
+    /// Applies this operation to `groups`, with only the first `taken` of its entries. The commit index takes
+    /// effect only together with the last entry.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the operation refers to a replica that does not exist, or has fewer than `taken` entries.
     pub fn apply(&self, taken: usize, groups: &mut Groups) {
         match self {
             Said::Born(newborn) => groups.bear(newborn),
@@ -341,18 +353,18 @@ impl Said {
 /// All groups of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
-    /// Those that are.
+    /// The logs of the groups that exist.
     pub logs: BTreeMap<GroupId, Arc<Log>>,
-    /// The lowest replicas that may still be born.
+    /// The tombstones: for each group, the lowest replica ID that may still be created.
     pub tombstones: BTreeMap<GroupId, ReplicaId>,
 }
 
-/// What a start found.
+/// The state that a recovery found.
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
-    /// The groups.
+    /// The restored groups.
     pub groups: &'a [RestoredGroup],
-    /// The lowest replicas that may still be born.
+    /// The tombstones: for each group, the lowest replica ID that may still be created.
     pub tombstones: &'a BTreeMap<GroupId, ReplicaId>,
 }
 
@@ -428,7 +440,8 @@ impl Groups {
         }
     }
 
-    /// The history goes on differently from here: what was worked out in the other one does not count.
+    /// Clears the cached contents, because the history diverges from here and results from the other branch
+    /// do not apply.
     pub fn branch(&mut self) {
         for log in self.logs.values_mut() {
             let log = Arc::make_mut(log);
@@ -436,8 +449,11 @@ impl Groups {
         }
     }
 
-    /// These groups as a start must find them, if what it found fits. A checkpoint may know more than the log: entries
-    /// that were applied are committed, and children of splits that were applied exist.
+    /// Compares the model with the state that a recovery found. If they match, returns the model updated to
+    /// that state.
+    ///
+    /// A checkpoint may be ahead of the log: applied entries count as committed, and the children of applied
+    /// splits exist.
     pub fn fit(&self, found: Found<'_>) -> Option<Groups> {
         if self.tombstones != *found.tombstones {
             return None;
@@ -453,7 +469,8 @@ impl Groups {
         (groups.logs.len() == found.groups.len() && found.groups.iter().all(fits)).then_some(groups)
     }
 
-    /// What a row says by how far its group had been applied.
+    /// Updates the model with the facts that a group's applied index implies: those entries are committed,
+    /// and their splits have created children.
     fn learn(&mut self, found: &RestoredGroup) {
         let applied = found.restored.applied.0;
         let Some(log) = self.logs.get_mut(&found.group) else {
@@ -464,7 +481,9 @@ impl Groups {
         }
         let parent = Arc::clone(log);
         if !parent.fits(&found.restored) {
-            return; // of another moment: what its entries make is not what was applied
+            // The recovered log is from another moment, so the model's entries may not be the ones that were
+            // applied.
+            return;
         }
         let applied = parent.splits.iter().take_while(|(at, _)| *at <= applied);
         for (at, split) in applied.filter(|(at, _)| *at <= parent.last()) {
@@ -479,7 +498,8 @@ impl Groups {
 }
 
 impl Log {
-    /// The child that a split of this log makes, with the promises that its birth names.
+    /// Returns the creation of the child for the split at index `at`. `hard_state` is the child's initial
+    /// term and vote.
     pub fn child(
         &self,
         parent: GroupId,
@@ -518,22 +538,22 @@ impl Log {
     }
 }
 
-/// The replica of a group on this node.
+/// Returns the ID of the group's first replica on the test node.
 pub fn replica(group: GroupId) -> ReplicaId {
     ReplicaId(group.0 * 10)
 }
 
-/// A membership of a group, with `extra` voters more than three.
+/// Returns a membership for `group` with `3 + extra` voters.
 pub fn membership(group: GroupId, extra: u64) -> Membership {
     Membership::of_voters((0..3 + extra).map(|n| (ReplicaId(group.0 * 10 + n), NodeId(n + 1))))
 }
 
-/// A group's descriptor once it applied so much.
+/// Returns the descriptor that `group` has once it has applied the entry `applied`.
 pub fn descriptor(group: GroupId, applied: u64) -> Bytes {
     Bytes::from(format!("range of {group} at {applied}"))
 }
 
-/// A command that sets a key to `length` bytes; to none: removes it.
+/// Returns an entry that sets `key` to a value of `length` bytes. A length of 0 deletes the key.
 pub fn command(term: u64, index: u64, key: u64, length: usize) -> Entry {
     let mut bytes = key.to_be_bytes().to_vec();
     bytes.resize(8 + length, (index % 251) as u8);

@@ -1,5 +1,8 @@
-//! Proof that crashes lose nothing, and its parts: a simulated disk, a scripted node, a model of what must be found.
-//! Behind the feature `testing`; nothing here runs in production. What is proved, and how to run it: `DESIGN.md`.
+//! Provides the crash proof, which tests that the store loses no acknowledged write in a crash.
+//!
+//! Its parts can also be used separately: a simulated disk, a scripted node, and a model of the state that
+//! recovery must find. The module requires the feature `testing`, and does not run in production. `DESIGN.md`
+//! describes what the proof checks and how to run it.
 
 mod bugs;
 mod crash;

@@ -1,5 +1,7 @@
-//! What must be found after a crash: every batch that was submitted, and which of them were acknowledged. It outlives
-//! crashes and knows nothing of files; what ops make of groups is `history`'s business.
+//! Models the state that recovery must find after a crash.
+//!
+//! The model records every submitted batch, and which of them were acknowledged. It persists across crashes
+//! and does not model files. `history.rs` computes the effect of each operation on the groups.
 
 use super::history::{Found, Groups, Said};
 use super::random::Random;
@@ -7,17 +9,17 @@ use multiraft::{Entry, GroupId, Restored, RestoredGroup};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// The ops of a batch, in order.
+/// The operations of one log batch, in order.
 pub type Batch = Vec<Said>;
 
-/// How much had been submitted up to the end of some record.
+/// A position in the log, given as the amount submitted up to the end of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Extent {
-    /// Complete batches since the start of the process.
+    /// The number of complete batches since the process started.
     pub batches: usize,
-    /// Entries since then.
+    /// The number of entries since the process started.
     pub entries: usize,
-    /// Births, installs and tombstones since then.
+    /// The number of replica creations, snapshot installs and tombstones since the process started.
     pub fates: usize,
 }
 
@@ -28,27 +30,29 @@ impl Extent {
     }
 }
 
-/// What the outside may rely on, and what may be there besides.
+/// The expected state of a store: the acknowledged batches, which must survive a crash, and the batches in
+/// flight, which may.
 #[derive(Clone, Debug)]
 pub struct Model {
-    /// Drives the script.
+    /// The random number generator that drives the script.
     pub random: Random,
-    /// As of the last acknowledged batch.
+    /// The state of all groups as of the last acknowledged batch.
     pub acknowledged: Groups,
-    /// Where that is.
+    /// The log position after the last acknowledged batch.
     extent: Extent,
-    /// Submitted later, in order.
+    /// The batches that are submitted but not acknowledged, in order.
     submitted: Vec<Arc<Batch>>,
-    /// Where records of this process ended: a crash finds one of these places.
+    /// The positions at which this process's log records ended. After a crash, the log must end at one of
+    /// them.
     records: Arc<Vec<Extent>>,
-    /// The largest incarnation that was ever told.
+    /// The highest incarnation that the store has reported.
     pub incarnation: u64,
-    /// Checkpoints written.
+    /// The number of checkpoints written.
     pub checkpoints: u64,
 }
 
 impl Model {
-    /// Of a node that never was.
+    /// Creates the model of a node that has never run.
     pub fn new(seed: u64) -> Model {
         Model {
             random: Random::new(seed),
@@ -61,7 +65,7 @@ impl Model {
         }
     }
 
-    /// As of everything submitted.
+    /// Returns the state of all groups after every submitted batch.
     pub fn newest(&self) -> Groups {
         let mut groups = self.acknowledged.clone();
         self.under_way()
@@ -69,17 +73,21 @@ impl Model {
         groups
     }
 
-    /// The ops that are not acknowledged yet.
+    /// Returns the operations that are submitted but not acknowledged yet.
     pub fn under_way(&self) -> impl Iterator<Item = &Said> {
         self.submitted.iter().flat_map(|batch| batch.iter())
     }
 
-    /// A batch is under way.
+    /// Records a batch as submitted.
     pub fn submit(&mut self, batch: Arc<Batch>) {
         self.submitted.push(batch);
     }
 
-    /// The oldest batch under way is durable.
+    /// Records the oldest batch in flight as durable.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no batch is in flight.
     pub fn acknowledge_one(&mut self) {
         let batch = self.submitted.remove(0);
         for said in batch.iter() {
@@ -89,7 +97,7 @@ impl Model {
         self.extent.batches += 1;
     }
 
-    /// True when a batch that is not acknowledged yet has this entry.
+    /// Returns `true` if an unacknowledged batch writes `entry` to the group `of`.
     pub fn is_under_way(&self, of: GroupId, entry: &Entry) -> bool {
         self.under_way().any(|said| match said {
             Said::Wrote { group, entries, .. } => *group == of && entries.contains(entry),
@@ -97,32 +105,45 @@ impl Model {
         })
     }
 
-    /// Acknowledges until so many batches of this process are.
+    /// Acknowledges batches until `batches` of this process's batches are acknowledged.
+    ///
+    /// # Panics
+    ///
+    /// Panics if fewer batches were submitted.
     pub fn acknowledge_until(&mut self, batches: usize) {
         while self.extent.batches < batches {
             self.acknowledge_one();
         }
     }
 
-    /// As of an earlier moment, when `submitted` batches of this process were; all of it under way, as `self` is.
+    /// Returns the model as of an earlier moment, when this process had submitted only `submitted` batches.
+    /// The acknowledged batches stay the same.
+    ///
+    /// # Panics
+    ///
+    /// Panics in a debug build if `submitted` is less than the number of acknowledged batches.
     pub fn when_submitted(&self, submitted: usize) -> Model {
         let mut model = self.clone();
         model.submitted.truncate(submitted - self.extent.batches);
         model
     }
 
-    /// The history goes on differently from here.
+    /// Prepares the model for a history that diverges from here. See [`Groups::branch`].
     pub fn branch(&mut self) {
         self.acknowledged.branch();
     }
 
-    /// The places where records ended, for crashes in the middle of a batch.
+    /// Sets the positions at which log records ended. They are needed to check a crash in the middle of a
+    /// batch.
     pub fn set_records(&mut self, records: Arc<Vec<Extent>>) {
         self.records = records;
     }
 
-    /// Everything acknowledged is there, and nothing half: takes what was found as the new truth.
-    /// Panics otherwise.
+    /// Checks the state that a recovery found, and adopts it as the acknowledged state.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an acknowledged batch is missing, or if only part of a log record took effect.
     pub fn settle(&mut self, found: Found<'_>) {
         let Some(groups) = self.settled(found) else {
             panic!(
@@ -139,7 +160,8 @@ impl Model {
         self.extent = Extent::default();
     }
 
-    /// Looks for the end of a record behind which nothing was found.
+    /// Searches for a record boundary at which the model matches `found`, and returns the groups at that
+    /// point.
     fn settled(&self, found: Found<'_>) -> Option<Groups> {
         let mut groups = self.acknowledged.clone();
         let mut extent = self.extent;

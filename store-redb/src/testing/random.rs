@@ -1,16 +1,16 @@
-//! A small deterministic generator for tests: one seed, one sequence, on every machine.
+//! Generates deterministic random numbers for tests. A seed gives the same sequence on every machine.
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 #[derive(Clone, Debug)]
 pub struct Random(pub u64);
 
 impl Random {
-    /// The sequence of a seed.
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
 
-    /// Any number.
+    /// Returns a random 64-bit number.
     pub fn any(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -19,22 +19,22 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is not zero.
+    /// Returns a random number below `bound`, which must not be zero.
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.any()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A place in something of `length` elements, which is not empty.
+    /// Returns a random index into a collection of `length` elements, which must not be empty.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).expect("below a length")
     }
 
-    /// True once in `times`.
+    /// Returns `true` with a chance of one in `times`.
     pub fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
 
-    /// A new generator that does not share numbers with this one.
+    /// Returns a new, independent generator that is seeded from this one.
     pub fn fork(&mut self) -> Random {
         Random(self.any())
     }

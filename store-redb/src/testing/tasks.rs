@@ -1,5 +1,7 @@
-//! The work of the merge thread in the crash proof. This module takes its steps by chance, tells them apart, reads
-//! snapshots across them, and counts what a run has covered.
+//! Simulates the merge thread in the crash proof.
+//!
+//! This module takes the thread's steps at random and classifies them. It also reads snapshots while merges
+//! run, and counts what a run has covered.
 
 use super::history::Contents;
 use super::random::Random;
@@ -29,9 +31,10 @@ pub enum Task {
     Split,
     /// Two partitions are joined.
     Join,
-    /// The rows that no group maps are removed from the runs.
+    /// The rows that belong to no group are removed from the runs.
     Removal,
-    /// Objects that no version names are deleted. The next durable commit writes that.
+    /// Objects that no version refers to are deleted. The deletion becomes durable with the next durable
+    /// commit.
     Deletion,
     /// Free pages are returned to the file system.
     Sweep,
@@ -55,20 +58,21 @@ const INTERRUPTED: [Task; 8] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunCounts {
-    /// The completed steps of each kind.
+    /// The number of completed steps of each kind.
     pub steps: BTreeMap<Task, u64>,
-    /// The images of a crash during a step of each kind.
+    /// The number of crash images taken during a step of each kind.
     pub images: BTreeMap<Task, u64>,
-    /// The images in which rows of format 2 were left.
+    /// The number of crash images that still had rows of format 2.
     pub converting: u64,
-    /// The images from during or after a sweep that passed redb's own integrity check.
+    /// The number of crash images from during or after a sweep that passed redb's integrity check.
     pub checked: u64,
-    /// The snapshots that were read to their end, and during which runs were merged.
+    /// The number of snapshots that were read completely, and stayed open across a merge.
     pub pinned: u64,
 }
 
 impl RunCounts {
-    /// Returns the reason why a run of this many `images` proves too little, if it does.
+    /// Returns the reason why a run with this many `images` proves too little, if a required kind of step was
+    /// too rare.
     pub fn invalid(&self, images: u64) -> Option<String> {
         let least = (images / 500).max(1);
         let count = |counts: &BTreeMap<Task, u64>, task| counts.get(&task).copied().unwrap_or(0);
@@ -81,7 +85,7 @@ impl RunCounts {
         let all = tasks
             .into_iter()
             .chain(others.map(|(name, count)| (name.to_string(), count)));
-        // A snapshot takes a large part of a life, so there are fewer of them than images.
+        // Require fewer snapshots than images, because reading one takes a large part of a node's run.
         let pinned = Some(self.pinned).filter(|pinned| *pinned < least.div_ceil(4));
         let rare: Vec<String> = all
             .filter(|(_, count)| *count < least)
@@ -144,7 +148,7 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
     })
 }
 
-/// Returns the number of stored keys that have a value, whether or not a group maps them.
+/// Returns the number of stored keys that have a value, whether or not they belong to a group.
 pub(crate) fn stored_rows(store: &Store) -> usize {
     let runs = &store.engine.runs;
     let version = Arc::clone(&runs.view().expect("the store is open").version);
@@ -156,7 +160,8 @@ pub(crate) fn stored_rows(store: &Store) -> usize {
     rows
 }
 
-/// Asserts that redb holds the pages of the objects that are in use, and no others. No step may be due.
+/// Asserts that redb holds the pages of the objects that are in use, and no others. The merge thread must
+/// have no work left.
 pub(crate) fn assert_no_leaked_pages(store: &Store) {
     let transaction = store.engine.begin_read().expect("the store is open");
     let pages = transaction.open_table(PAGES).expect("the table exists");
@@ -177,14 +182,15 @@ impl World {
     }
 }
 
-/// Plays the merge thread and the sender of a snapshot beside a scripted node.
+/// Simulates the merge thread and a snapshot sender for a scripted node.
 #[derive(Debug)]
 pub(crate) struct Background {
     random: Random,
-    /// The merge thread runs after one step of the node in this many. A slow one lets runs pile up.
+    /// The merge thread runs after one in this many steps of the node. A larger value lets sorted runs
+    /// accumulate.
     tidy_one_in: u64,
     sending: Option<Sending>,
-    /// See [`RunCounts::pinned`].
+    /// The number of snapshots that stayed open across a merge. See [`RunCounts::pinned`].
     pub(crate) pinned: u64,
 }
 
@@ -194,7 +200,7 @@ struct Sending {
     snapshot: Snapshot,
     expected: Arc<Contents>,
     read: Contents,
-    /// The number of merges when it began.
+    /// The number of completed merges when the snapshot was opened.
     merges: u64,
 }
 
@@ -208,7 +214,7 @@ impl Background {
         }
     }
 
-    /// Takes some steps of the merge thread, and reads a row of a snapshot, each by chance.
+    /// Randomly takes some steps of the merge thread, and opens, continues or finishes a snapshot.
     pub(crate) fn step(&mut self, world: &mut World) {
         if self.random.one_in(self.tidy_one_in) {
             for _ in 0..=self.random.below(4) {

@@ -1,5 +1,7 @@
-//! A scripted node: it submits, applies, freezes and truncates as workers do, one step at a time and without threads,
-//! on any disk, and compares what it finds with the model.
+//! Runs a scripted node for tests.
+//!
+//! The node submits batches, applies entries, freezes memtables and truncates logs as real workers do. It
+//! runs one step at a time, without threads, on any disk. It compares the store's contents with the model.
 
 use super::bugs::{Bug, Sabotage};
 use super::fates::{Arriving, Lived};
@@ -28,19 +30,20 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Whose file it is.
+/// The cluster and node IDs of the test store.
 pub const IDENTITY: Identity = Identity {
     cluster: ClusterId([7; 16]),
     node: NodeId(3),
 };
 
-/// Workers of a scripted node.
+/// The number of workers in a scripted node.
 pub const WORKERS: usize = 2;
 
-/// A whole log, whatever it takes.
+/// A size limit for fetches that is large enough for any whole log.
 const FETCH_BYTES: usize = 1 << 30;
 
-/// Small sizes, so that short scripts go through every state.
+/// Returns options with small sizes, so that short scripts reach every state of the store. A fatal error
+/// unwinds with [`Ended`] instead of exiting.
 pub fn options(workers: usize) -> Options {
     Options {
         ring_bytes: 256 << 10,
@@ -57,16 +60,20 @@ fn fatal(reason: ExitReason, message: String) -> ! {
     std::panic::resume_unwind(Box::new(Ended { reason, message }))
 }
 
-/// How a process ended.
+/// A simulated process exit after a fatal error.
 #[derive(Debug)]
 pub struct Ended {
-    /// Its exit code stands for this.
+    /// The reason for the exit, which determines the exit code.
     pub reason: ExitReason,
-    /// What it said.
+    /// The error message.
     pub message: String,
 }
 
-/// Runs something that may end the process. Other panics go on.
+/// Runs `what`, and catches a simulated process exit. Other panics propagate.
+///
+/// # Errors
+///
+/// Returns the exit's reason and message if the store reported a fatal error.
 pub fn run<T>(what: impl FnOnce() -> T) -> Result<T, Ended> {
     catch_unwind(AssertUnwindSafe(what)).map_err(|payload| match payload.downcast::<Ended>() {
         Ok(ended) => *ended,
@@ -74,7 +81,7 @@ pub fn run<T>(what: impl FnOnce() -> T) -> Result<T, Ended> {
     })
 }
 
-/// What a panic or the end of a process said.
+/// Returns the message of a panic or a simulated process exit, given its payload.
 pub fn told(payload: &(dyn Any + Send)) -> String {
     if let Some(ended) = payload.downcast_ref::<Ended>() {
         return format!("the process ended with {:?}: {}", ended.reason, ended.message);
@@ -84,23 +91,23 @@ pub fn told(payload: &(dyn Any + Send)) -> String {
     text.unwrap_or("a panic without text").to_string()
 }
 
-/// What a node does at the moment.
+/// The current activity of a scripted node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Phase {
-    /// It recovers.
+    /// The node is opening and recovering its store.
     Opening,
-    /// It makes records durable, or nothing.
+    /// The node is writing log records, or is idle.
     Committing,
-    /// It writes a checkpoint.
+    /// The node is writing a checkpoint.
     Checkpointing,
-    /// It takes a step of the merge thread.
+    /// The node is taking a step of the merge thread.
     Tidying,
-    /// It stops cleanly.
+    /// The node is shutting down cleanly.
     Closing,
 }
 
-/// How far a node has come; seen by whoever watches its disk.
+/// The progress of a scripted node, shared with the code that watches its disk.
 #[derive(Debug, Default)]
 pub struct Progress {
     phase: AtomicU8,
@@ -112,7 +119,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// What it does.
+    /// Returns the node's current activity.
     pub fn phase(&self) -> Phase {
         let phases = [
             Phase::Opening,
@@ -124,22 +131,22 @@ impl Progress {
         phases[usize::from(self.phase.load(Ordering::Relaxed))]
     }
 
-    /// Batches acknowledged since the start.
+    /// Returns the number of batches acknowledged since the node started.
     pub fn acknowledged(&self) -> usize {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// How many batches were submitted since the start.
+    /// Returns the number of batches submitted since the node started.
     pub fn submitted(&self) -> usize {
         guard(&self.submitted).len()
     }
 
-    /// The batches submitted since the start.
+    /// Returns the batches submitted since the node started.
     pub fn batches(&self) -> Vec<Arc<Batch>> {
         guard(&self.submitted).clone()
     }
 
-    /// Where the records written since the start ended.
+    /// Returns the end positions of the log records written since the node started.
     pub fn records(&self) -> Arc<Vec<Extent>> {
         Arc::new(guard(&self.records).clone())
     }
@@ -154,7 +161,7 @@ impl Progress {
         self.enter(Phase::Committing);
     }
 
-    /// Returns the result of each such attempt that has ended.
+    /// Returns the result of each completed attempt at a checkpoint or at a step of the merge thread.
     pub(super) fn tasks(&self) -> MutexGuard<'_, Vec<Option<Task>>> {
         guard(&self.tasks)
     }
@@ -174,7 +181,7 @@ fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Collects completions.
+/// A completion sink that queues completions for a test to take.
 #[derive(Debug, Default)]
 pub struct Sink {
     queue: Mutex<VecDeque<Completion>>,
@@ -185,7 +192,8 @@ pub struct Sink {
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
         match &completion {
-            Completion::Checkpointed { rows } if rows.is_empty() => return, // only a wake
+            // An empty completion only wakes the worker.
+            Completion::Checkpointed { rows } if rows.is_empty() => return,
             Completion::Durable { .. } => {
                 self.progress.acknowledged.fetch_add(1, Ordering::Relaxed);
             }
@@ -197,12 +205,16 @@ impl CompletionSink for Sink {
 }
 
 impl Sink {
-    /// The oldest completion.
+    /// Removes and returns the oldest completion, if there is one.
     pub fn take(&self) -> Option<Completion> {
         guard(&self.queue).pop_front()
     }
 
-    /// The oldest completion, once there is one.
+    /// Waits for a completion, and then removes and returns the oldest one.
+    ///
+    /// # Panics
+    ///
+    /// Panics if none arrives within `limit`.
     pub fn wait(&self, limit: Duration) -> Completion {
         let (mut queue, _) = self
             .arrived
@@ -212,30 +224,31 @@ impl Sink {
     }
 }
 
-/// What a node's script looks like: chances and sizes.
+/// The workload of a scripted node, as probabilities and sizes.
 #[derive(Clone, Debug)]
 pub struct Script {
-    /// Groups of each worker.
+    /// The number of groups for each worker.
     pub groups: u64,
-    /// Keys of each group.
+    /// The number of distinct keys in each group.
     pub keys: u64,
-    /// Ordinary values are shorter.
+    /// The exclusive upper bound on the size of an ordinary value, in bytes.
     pub value_bytes: u64,
-    /// One value in so many is `large_bytes` long.
+    /// One value in this many is `large_bytes` long.
     pub large_one_in: u64,
-    /// See `large_one_in`.
+    /// The size of a large value, in bytes.
     pub large_bytes: usize,
-    /// A write has fewer entries.
+    /// The exclusive upper bound on the number of entries in one write.
     pub entries: u64,
-    /// One step in so many commits.
+    /// One step in this many makes the submitted batches durable.
     pub commit_one_in: u64,
-    /// One step in so many writes a checkpoint that is ready.
+    /// One step in this many writes a checkpoint, if one is ready.
     pub checkpoint_one_in: u64,
-    /// A log keeps fewer entries than this behind what is checkpointed.
+    /// The exclusive upper bound on the number of checkpointed entries that a truncation keeps.
     pub lag: u64,
-    /// One group in so many is installed, split or removed at a step; 0: none.
+    /// The base rate of snapshot installs, splits and removals: about one for each group in this many steps.
+    /// 0 disables them.
     pub fate_one_in: u64,
-    /// One entry in so many changes its group's membership; 0: none.
+    /// One entry in this many changes its group's membership. 0 disables such changes.
     pub members_one_in: u64,
 }
 
@@ -258,7 +271,7 @@ impl Default for Script {
 }
 
 impl Script {
-    /// One of many kinds of load.
+    /// Returns a random workload.
     pub fn by_chance(random: &mut Random) -> Script {
         Script {
             groups: 1 + random.below(4),
@@ -276,7 +289,7 @@ impl Script {
     }
 }
 
-/// The birth of a group.
+/// Returns the creation of an empty replica of `group` with three voters.
 pub fn birth(group: GroupId) -> Birth {
     Birth {
         group,
@@ -288,7 +301,7 @@ pub fn birth(group: GroupId) -> Birth {
     }
 }
 
-/// Everything that a worker's state holds of a group.
+/// Returns all keys and values of `group` in a worker's state.
 pub fn contents(state: &WorkerState, group: GroupId) -> Contents {
     let mut found = Contents::new();
     state.scan(group, &[], None, &mut |key, value| {
@@ -298,44 +311,45 @@ pub fn contents(state: &WorkerState, group: GroupId) -> Contents {
     found
 }
 
-/// How a world is opened.
+/// The settings with which a [`World`] is opened.
 #[derive(Clone, Debug, Default)]
 pub struct Setting {
-    /// The load.
+    /// The workload.
     pub script: Script,
-    /// Told how far the node comes.
+    /// The shared record in which the node reports its progress.
     pub progress: Arc<Progress>,
-    /// Breaks something on purpose.
+    /// The bug to inject, if any.
     pub bug: Option<Bug>,
 }
 
-/// One group as its worker has it.
+/// A worker's in-memory state of one group.
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) worker: usize,
     pub(super) replica: ReplicaId,
-    /// What its log begins with.
+    /// The state with which the group's log begins.
     pub(super) origin: Arc<Origin>,
     pub(super) applied: EntryId,
-    /// Committed as far as the worker knows; a durable mark may say less.
+    /// The highest index that the worker knows to be committed. The durable commit index may be lower.
     pub(super) learned: u64,
     pub(super) doing: Doing,
-    /// Since its last row.
+    /// Whether the group has changed since its last checkpoint row.
     pub(super) is_changed: bool,
-    /// Installed, and no row says so yet.
+    /// Whether the group has installed a snapshot since its last checkpoint row.
     pub(super) is_new: bool,
-    /// Writes once in so many steps.
+    /// The group writes in about one of this many steps.
     pub(super) writes_one_in: u64,
 }
 
-/// What a group is busy with.
+/// The current activity of a group.
 #[derive(Debug)]
 pub(super) enum Doing {
-    /// It writes and applies.
+    /// The group writes and applies entries.
     Usual,
-    /// Waits to hear of an install; what its log then begins with, and whether it should take place.
+    /// The group waits for a snapshot install to complete. The fields are the snapshot's state, and whether
+    /// the install is expected to take effect.
     Installing(Arc<Origin>, bool),
-    /// Its tombstone is under way.
+    /// The group's tombstone is submitted but not durable yet.
     Leaving,
 }
 
@@ -359,7 +373,7 @@ impl Running {
     }
 }
 
-/// A node with its workers, taken step by step.
+/// A scripted node with its workers, which a test advances step by step.
 #[derive(Debug)]
 pub struct World {
     pub(super) store: Store,
@@ -368,29 +382,46 @@ pub struct World {
     sinks: Vec<Arc<Sink>>,
     pub(super) setting: Setting,
     pub(super) sabotage: Sabotage,
-    /// What must be there.
+    /// The expected contents of the store.
     pub model: Model,
     found: Vec<RestoredGroup>,
     pub(super) running: BTreeMap<GroupId, Running>,
-    /// Children that each worker's next batch must bear.
+    /// For each worker, the children of splits that its next batch must create.
     pub(super) unborn: Vec<Vec<Newborn>>,
     pub(super) arriving: Vec<Arriving>,
-    /// Tombstones under way: of which worker's batch, and whose.
+    /// The tombstones in flight, each with its worker, batch and group.
     pub(super) leaving: Vec<(usize, BatchId, GroupId)>,
     batches: Vec<u64>,
-    /// One command in this many is a delete, beside those that the script causes by chance.
+    /// One command in this many is a delete, in addition to the deletes that the script generates by chance.
     pub(super) delete_one_in: Option<u64>,
-    /// What happened to groups.
+    /// Counts of the groups' lifecycle events.
     pub lived: Lived,
 }
 
 impl World {
-    /// Opens, compares what is found with the model, and replays as workers do.
+    /// Opens the store on `disk`, compares the recovered state with `model`, and replays committed entries as
+    /// workers do.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be opened.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the recovered state does not match the model.
     pub fn open(disk: Arc<dyn Disk>, model: Model) -> Result<World, OpenError> {
         World::open_with(disk, model, Setting::default())
     }
 
-    /// As `open`, with a script of its own.
+    /// Opens a node like [`World::open`], with the given settings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be opened.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the recovered state does not match the model.
     pub fn open_with(disk: Arc<dyn Disk>, model: Model, setting: Setting) -> Result<World, OpenError> {
         let progress = Arc::clone(&setting.progress);
         progress.enter(Phase::Opening);
@@ -408,7 +439,11 @@ impl World {
         Ok(world)
     }
 
-    /// As `open`, of a store that is open already.
+    /// Creates a node like [`World::open`], from a store that is already open.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the recovered state does not match the model.
     pub fn of(opened: Opened, model: Model) -> World {
         let mut world = World::new(opened, model, Setting::default(), Sabotage::new(None));
         world.check_restored();
@@ -450,7 +485,8 @@ impl World {
         }
     }
 
-    /// Everything acknowledged is there, nothing half; the state is exactly what its row says.
+    /// Checks the recovered logs, tombstones, memberships and descriptors against the model, and sets up the
+    /// running groups. Every acknowledged batch must be present, and no record may be partly present.
     fn check_restored(&mut self) {
         let tombstones = lock(&self.store.engine.log.index).lifecycle.tombstones.clone();
         self.model.settle(Found {
@@ -493,7 +529,8 @@ impl World {
         self.check_descriptor(found);
     }
 
-    /// After a clean stop the descriptor may be older than the state: it is as of the last row that a worker froze.
+    /// Checks a recovered descriptor. After a clean shutdown it may be older than the state, because it comes
+    /// from the last group row that a worker froze.
     fn check_descriptor(&self, found: &RestoredGroup) {
         let applied = found.restored.applied.0;
         let told = std::str::from_utf8(&found.descriptor).expect("descriptors of tests are text");
@@ -509,7 +546,8 @@ impl World {
         );
     }
 
-    /// Replays what a start found to be committed, parents first: before that, a child's state is not there.
+    /// Applies the committed entries that recovery found. Parents go first, because replaying a parent
+    /// produces the state of its split's child.
     fn replay(&mut self) {
         let mut waiting: Vec<(GroupId, Option<GroupId>)> = self
             .found
@@ -530,7 +568,7 @@ impl World {
         }
     }
 
-    /// A scan finds exactly what the applied entries make.
+    /// Checks that a scan of `group` returns exactly the rows that its applied entries produce.
     fn check_state(&self, group: GroupId) {
         let Some(expected) = self.expected(group) else {
             return;
@@ -554,7 +592,8 @@ impl World {
         );
     }
 
-    /// What a running group holds; `None`: the model does not know its log yet, or not any more.
+    /// Returns the expected contents of a running group, or `None` if the model does not have its current
+    /// log.
     pub(super) fn expected(&self, group: GroupId) -> Option<Arc<Contents>> {
         let running = &self.running[&group];
         match self.log_of(group) {
@@ -564,14 +603,15 @@ impl World {
         }
     }
 
-    /// The acknowledged log of a running group, if it is of the same life.
+    /// Returns the acknowledged log of a running group, unless a creation or an install makes it differ from
+    /// the log that the worker uses.
     pub(super) fn log_of(&self, group: GroupId) -> Option<&Arc<Log>> {
         let running = &self.running[&group];
         let log = self.model.acknowledged.logs.get(&group);
         log.filter(|log| Arc::ptr_eq(&log.origin, &running.origin))
     }
 
-    /// How seldom a group writes.
+    /// Chooses how often a group writes, as one step in the returned number.
     pub(super) fn pace(&mut self) -> u64 {
         match self.setting.script.fate_one_in {
             0 => 1,
@@ -579,22 +619,26 @@ impl World {
         }
     }
 
-    /// The groups as they were found at the start.
+    /// Returns the groups as recovery found them.
     pub fn found(&self) -> &[RestoredGroup] {
         &self.found
     }
 
-    /// The state of a group's worker.
+    /// Returns the state of the worker that owns `group`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the group does not exist.
     pub fn state(&self, group: GroupId) -> &WorkerState {
         &self.states[self.running[&group].worker]
     }
 
-    /// The store under test.
+    /// Returns the store under test.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// One turn of every worker, by chance: writes, commits, checkpoints, truncations.
+    /// Runs one turn of every worker, with random writes, commits, checkpoints and truncations.
     pub fn step(&mut self) {
         self.stage_some();
         for worker in 0..WORKERS {
@@ -638,13 +682,14 @@ impl World {
         let mut said = self.births(worker, &mut next);
         let (installs, stagings) = self.installs(worker, &said, &mut next);
         let (births, writes) = self.writes(worker, &mut next);
-        // The order in which a record has them.
+        // Use the order in which a log record stores the operations.
         said.extend(births);
         said.extend(installs);
         said.extend(writes);
         let burials = self.burials(worker, &said, &next);
         said.extend(burials);
-        // A batch without ops is acknowledged without a record; nothing could be said about its place.
+        // Skip an empty batch. It would be acknowledged without a record, so the model could not locate it in
+        // the log.
         if !said.is_empty() {
             self.submit(worker, said, stagings);
         }
@@ -683,7 +728,8 @@ impl World {
         self.storages[worker].submit(self.sabotage.batch(batch));
     }
 
-    /// What the groups of a worker write, and births of replicas that are going to be split off.
+    /// Generates random writes for a worker's groups. Returns the creations of replicas that pending splits
+    /// will initialize, and the writes.
     fn writes(&mut self, worker: usize, next: &mut Groups) -> (Batch, Batch) {
         let mine = self
             .running
@@ -699,7 +745,7 @@ impl World {
                 continue;
             }
             let Some(log) = next.logs.get(&group).cloned() else {
-                continue; // its birth did not take place
+                continue; // The group's creation did not take effect.
             };
             self.learn(group, &log);
             if !log.is_initialised() {
@@ -713,13 +759,13 @@ impl World {
         (births, writes)
     }
 
-    /// The worker hears that more of its log is committed.
+    /// Randomly advances the commit index that the worker knows, as a message from the leader would.
     fn learn(&mut self, group: GroupId, newest: &Log) {
         if !self.model.random.one_in(3) {
             return;
         }
         let Some(log) = self.log_of(group) else { return };
-        // Of what is durable, only what no leader is replacing.
+        // Commit only durable entries that no write in flight replaces.
         let is_same = |entry: &Entry| newest.id(entry.id.index.0) == Some(entry.id);
         let same = log.entries.partition_point(is_same);
         let most = match Arc::ptr_eq(&log.origin, &newest.origin) {
@@ -754,7 +800,7 @@ impl World {
             next.term = Term(next.term.0 + 1);
             next.vote = random.one_in(2).then_some(log.replica);
             hard_state = Some(next);
-            // A new leader replaces what was not committed, with at least one entry.
+            // Simulate a new leader, which replaces some uncommitted entries and appends at least one.
             count = count.max(1);
             kept = floor + random.below(kept - floor + 1);
         }
@@ -796,7 +842,7 @@ impl World {
         for worker in 0..WORKERS {
             while let Some(completion) = self.sinks[worker].take() {
                 match completion {
-                    // Batches are acknowledged in submit order, over all workers.
+                    // Batches are acknowledged in submission order, across all workers.
                     Completion::Durable { batch, .. } => {
                         self.model.acknowledge_one();
                         durable.push((worker, batch));
@@ -828,7 +874,7 @@ impl World {
         }
     }
 
-    /// Asks for everything from `first` on.
+    /// Requests the group's entries from `first` onward, up to `bytes_max` bytes.
     fn fetch(&mut self, worker: usize, group: GroupId, first: Index, bytes_max: usize) {
         let request = FetchRequest {
             group,
@@ -840,7 +886,8 @@ impl World {
         self.storages[worker].fetch(request);
     }
 
-    /// The part of a batch that is durable may be fetched before the batch is acknowledged.
+    /// Checks fetched entries against the model. An entry may come from an unacknowledged batch, because part
+    /// of a batch can be durable before the rest.
     fn check_fetched(&self, group: GroupId, entries: &[Entry]) {
         let log = self.model.acknowledged.logs.get(&group);
         for entry in entries {
@@ -853,7 +900,11 @@ impl World {
         }
     }
 
-    /// Every entry that was found at the start can be read back from where the index says it lies.
+    /// Checks that every entry that recovery found can be fetched from its location in the log index.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the fetched entries differ.
     pub fn check_log(&mut self) {
         let found = std::mem::take(&mut self.found);
         for found in &found {
@@ -874,7 +925,7 @@ impl World {
         self.found = found;
     }
 
-    /// What is committed and durable is applied, as workers do.
+    /// Applies all entries that are committed and durable, as workers do.
     fn apply_committed(&mut self) {
         let groups: Vec<GroupId> = self.running.keys().copied().collect();
         groups.into_iter().for_each(|group| self.apply_group(group));
@@ -949,7 +1000,11 @@ impl World {
         self.storages[worker].freeze(cut, rows);
     }
 
-    /// Everything readable is what the applied entries make.
+    /// Checks that scans and lookups return exactly the rows that the applied entries produce.
+    ///
+    /// # Panics
+    ///
+    /// Panics if any row differs from the model.
     pub fn check_contents(&self) {
         for group in self.running.keys() {
             self.check_state(*group);
@@ -963,13 +1018,13 @@ impl World {
         }
     }
 
-    /// Makes everything submitted durable, as far as the ring has room, and applies it.
+    /// Makes all submitted batches durable, as far as the ring has space, and applies the committed entries.
     pub fn settle(&mut self) {
         while self.store.commit_once() {}
         self.take_completions();
     }
 
-    /// Settles, then writes a checkpoint of all that.
+    /// Calls [`World::settle`], and then writes a checkpoint.
     pub fn checkpoint(&mut self) {
         self.settle();
         self.store.want_checkpoint();
@@ -978,7 +1033,7 @@ impl World {
         self.take_completions();
     }
 
-    /// A clean stop.
+    /// Shuts the node down cleanly. Returns how the store closed, and the model for the next start.
     pub fn close(mut self) -> (Closed, Model) {
         self.settle();
         let World {
@@ -995,7 +1050,7 @@ impl World {
         (store.close(), model)
     }
 
-    /// The process dies.
+    /// Drops the node without a clean shutdown, and returns the model for the next start.
     pub fn kill(self) -> Model {
         self.model
     }

@@ -1,4 +1,5 @@
-//! A record that is added to the log of a stopped node: the next start finds it, whole or not at all.
+//! Tests appending a record to the log of a stopped node. The next start must find all of the record or none
+//! of it.
 
 use super::node::{Node, kill, put, replica, rows};
 use super::world::{options, run};
@@ -9,7 +10,7 @@ use multiraft::{
 };
 use std::sync::Arc;
 
-/// It has an entry that is not committed.
+/// The group whose log the tests extend. It has an uncommitted entry.
 const CHOSEN: GroupId = GroupId(7);
 const OTHER: GroupId = GroupId(8);
 
@@ -17,7 +18,8 @@ fn alone() -> Membership {
     Membership::of_voters([(replica(CHOSEN), NodeId(3))])
 }
 
-/// CHOSEN gets another membership behind its log, OTHER one in place of its last entry, and a third group may not come here.
+/// Returns a batch that appends a membership entry to `CHOSEN`, replaces the last entry of `OTHER` with one,
+/// and writes a tombstone for a third group.
 fn batch() -> LogBatch {
     let write = |group, index| GroupWrite {
         group,
@@ -45,7 +47,7 @@ fn batch() -> LogBatch {
     }
 }
 
-/// A node that stopped, with three entries in each group.
+/// Returns the disk of a stopped node that has three entries in each group.
 fn stopped(is_clean: bool) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut node = Node::open(&disk);
@@ -72,7 +74,7 @@ fn amend(disk: &Arc<SimDisk>, batch: &LogBatch) -> Result<(), AmendError> {
     Offline::open_on(Arc::clone(disk) as _)?.amend_by(batch, options(1))
 }
 
-/// Whether a start finds all of the batch; fails if it finds a part.
+/// Returns whether recovery finds the whole batch. Panics if it finds only a part.
 fn is_amended(disk: &Arc<SimDisk>) -> bool {
     let offline = Offline::open_on(Arc::clone(disk) as _).unwrap();
     let found = offline.groups();

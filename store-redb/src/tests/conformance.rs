@@ -1,4 +1,4 @@
-//! multiraft's suites against the real store: real files, real threads.
+//! Runs multiraft's storage conformance suites against the store, with real files and threads.
 
 use super::node::{Node, members, replica};
 use super::world::{IDENTITY, Sink, options};
@@ -89,7 +89,7 @@ fn small() -> Options {
     }
 }
 
-/// Runs the suite on disks that are made of new paths.
+/// Runs the rows suite, and builds each storage from a new temporary path with `disk`.
 fn rows_suite_on<S: Storage + Clone>(disk: impl Fn(PathBuf) -> S) {
     let root = tempfile::tempdir().expect("a directory");
     let mut made = 0;
@@ -110,7 +110,7 @@ fn rows_that_mark_positions_too_early_are_caught() {
     rows_suite_on(HastyDisk);
 }
 
-/// The store with [`HastyRows`].
+/// A storage whose rows are the deliberately faulty [`HastyRows`].
 #[derive(Clone)]
 struct HastyDisk(PathBuf);
 
@@ -160,10 +160,11 @@ impl OpenStorage for Open {
     }
 }
 
-/// Marks a position with every write, not only at a cut. So a clean stop writes rows out without what the machine holds in memory.
+/// Faulty rows that mark an applied position with every write, not only at a checkpoint. A clean shutdown
+/// then stores the rows without the state that the state machine holds in memory.
 struct HastyRows {
     state: WorkerState,
-    /// The index of each group's last cut.
+    /// The applied index of each group at the last checkpoint.
     frozen: BTreeMap<GroupId, u64>,
 }
 

@@ -1,11 +1,12 @@
-//! The crash proof in small, and that each seeded bug is found.
+//! Runs a short crash proof, and checks that the proof detects every injected bug.
 
 use super::world::{Model, World};
 use crate::Closed;
 use crate::testing::{AnyBug, Script, Setting, SimDisk, prove_seeds, prove_with_images};
 use std::sync::Arc;
 
-/// Images in the ordinary suite. The whole number is `crash --images 100000`, see CONTRIBUTING.md.
+/// The number of crash images in the regular test suite. The full proof is `crash --images 100000` (see
+/// CONTRIBUTING.md).
 const IMAGES: u64 = 1500;
 
 #[test]
@@ -18,12 +19,14 @@ fn crashes_lose_nothing() {
     assert_eq!(coverage.invalid(), None);
 }
 
-/// Each bug must be found within this many seeds. Most are found by the first few.
+/// The number of seeds within which each injected bug must be found. Most are found by the first few.
 const SEEDS_PER_BUG: u64 = 200;
-/// Most bugs need the right kind of life rather than the right moment in it, so few images of many lives find them soonest.
+/// The number of crash images for each run of the node. Most bugs depend on the workload rather than the
+/// moment of the crash, so many runs with few images find them fastest.
 const IMAGES_PER_LIFE: u64 = 12;
 
-/// Another check may meet a bug first. The test then goes on with other seeds until the intended one finds it.
+/// Each injected bug must be detected by its intended check. If another check fails first, the test continues
+/// with further seeds.
 #[test]
 fn every_seeded_bug_is_found() {
     let is_found = |bug: AnyBug| {
@@ -73,7 +76,7 @@ fn a_clean_stop_leaves_everything_in_redb() {
     let mut disk = Arc::new(SimDisk::new());
     let mut model = Model::new(9);
     let script = Script {
-        members_one_in: 0, // such a change is applied again
+        members_one_in: 0, // A membership change would make the shutdown skip its final checkpoint.
         ..Script::default()
     };
     for _ in 0..6 {

@@ -1,6 +1,8 @@
-//! Every call to the disk fails once, in every way: the process ends with code 70, acknowledges nothing afterwards, and
-//! the next start finds everything acknowledged, whether or not the system went down with it. The short run
-//! takes a sample of the writes of redb's pages. A punch that finds the disk full is no failure.
+//! Makes each disk call fail once, in each possible way, and checks the outcome.
+//!
+//! The process must exit with code 70 and acknowledge nothing after the failure. The next start must find
+//! everything that was acknowledged, whether or not the power was also cut. A hole punch that finds the disk
+//! full is not a failure. The short run tests only a sample of redb's page writes.
 
 use super::is_thorough;
 use crate::limits::MARKER_AT;
@@ -13,25 +15,25 @@ use std::sync::{Arc, Mutex};
 
 const SEED: u64 = 3;
 
-/// What of a node outlives its process.
+/// The disk and the recorded history of one run of a node.
 struct Lived {
     disk: Arc<SimDisk>,
     progress: Arc<Progress>,
-    /// As of the start, if it came to that.
+    /// The model right after the store was opened, or `None` if opening failed.
     opened: Option<Model>,
-    /// The exit code; `None`: nothing failed.
+    /// The exit code, or `None` if nothing failed.
     code: Option<i32>,
-    /// Batches that were acknowledged when each call began.
+    /// For each disk call, the number of batches that were acknowledged when it began.
     acknowledged: Arc<Mutex<Vec<usize>>>,
     /// Whether the script merged runs and swept the file.
     has_tidied: bool,
-    /// Each call, and what the node was doing.
+    /// Each disk call, with the node's activity at that time.
     calls: Arc<Mutex<Vec<(Phase, Operation)>>>,
 }
 
 impl Lived {
-    /// A fixed script that goes through everything: creation, laps of the ring, growth, checkpoints, merges,
-    /// sweeps, a conversion and a clean stop.
+    /// Runs a fixed script that covers creation, wrap-arounds of the ring, file growth, checkpoints, merges,
+    /// sweeps, a conversion and a clean shutdown.
     fn play(disk: SimDisk) -> Lived {
         let mut lived = Lived {
             disk: Arc::new(disk),
@@ -71,7 +73,9 @@ impl Lived {
             value_bytes: 1500,
             lag: 60,
             fate_one_in: 10,
-            members_one_in: 0, // a clean stop behind a change would keep the log, and write nothing that must succeed
+            // After a membership change, the shutdown would skip its final checkpoint, whose writes this test
+            // must cover.
+            members_one_in: 0,
             ..Script::default()
         };
         let setting = Setting {
@@ -101,7 +105,7 @@ impl Lived {
         Ok(())
     }
 
-    /// What the next start must find.
+    /// Returns the model of the state that the next start must find.
     fn expected(&self, records: &Arc<Vec<Extent>>) -> Model {
         let mut model = self.opened.clone().unwrap_or_else(|| Model::new(SEED));
         model.set_records(Arc::clone(records));
@@ -113,8 +117,8 @@ impl Lived {
         model
     }
 
-    /// The process starts again, on a system that lived and on one that did not; what it then found must survive that
-    /// the power is cut after all.
+    /// Restarts the node, once after a process crash and once after a power cut. The recovered state must
+    /// also survive a power cut right after the restart.
     fn restart(&self, records: &Arc<Vec<Extent>>, seed: u64) {
         for disk in [self.disk.kill(), self.disk.crash(seed)] {
             let disk = Arc::new(disk);
@@ -146,7 +150,7 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
     let (calls, records) = (calm.disk.operations(), calm.progress.records());
     let punches = (0..calls).filter(|call| is_punch(*call)).count();
     assert!(calm.has_tidied && punches > 8, "INVALID: {punches} punches");
-    // Most calls write one page of a commit, and differ little from their neighbours.
+    // Sample the page writes. They make up most of the calls, and differ little from each other.
     let is_page = |call: u64| matches!(&kinds[call as usize].1, Operation::Write(range) if range.start > 0);
     let tried = (0..calls).filter(|call| is_thorough() || !is_page(*call) || call % 8 == 0);
     for (number, call) in tried.enumerate() {
@@ -157,7 +161,8 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
             disk.fail(call, *fault);
             let lived = Lived::play(disk);
             if *fault == Fault::Full && is_punch(call) {
-                // The page keeps its blocks until the next sweep, and the node goes on.
+                // A failed punch is harmless: the page keeps its blocks until the next sweep, and the node
+                // keeps running.
                 assert_eq!(lived.code, None, "call {call} of {calls}");
                 lived.restart(&lived.progress.records(), call);
                 continue;

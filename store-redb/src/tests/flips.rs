@@ -1,5 +1,8 @@
-//! Flipped bits in every kind of record: noticed (code 71) or without effect; never served, never taken for "absent"
-//! where a checksum of ours can tell. What redb hides is counted and bounded; see DESIGN.md, Known limits.
+//! Flips bits in every kind of stored data, and checks the outcome.
+//!
+//! A flip must either be detected (exit code 71) or have no effect. Damaged data must never be served, and a
+//! key must never appear absent where the store's own checksums can detect the damage. The cases in which
+//! redb hides rows are counted and bounded. See "Known limits" in `DESIGN.md`.
 
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
@@ -22,30 +25,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// What became of a flipped bit.
+/// The outcome of one flipped bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    /// Code 71, told by our checks.
+    /// The store's checks detected the damage, with exit code 71.
     Noticed,
-    /// redb panicked; the binary's hook makes that code 71.
+    /// redb panicked, which the binary's panic hook turns into exit code 71.
     Panicked,
-    /// Everything is as before.
+    /// All reads return the same data as before.
     Harmless,
-    /// A scan finds fewer rows than there were; what it finds is right.
+    /// A scan misses some rows, but the rows that it returns are correct.
     Hidden,
-    /// The same, but only for single reads.
+    /// A point lookup misses a key, although scans are complete.
     Absent,
-    /// A log, a vote or a whole group is not what it was.
+    /// A log, a vote or a whole group differs from what was written.
     Forgotten,
-    /// Something else than what was written was served.
+    /// A read returned data that differs from what was written.
     Wrong,
-    /// The node ended with another code than 71.
+    /// The node exited with a code other than 71.
     Misnamed,
 }
 
 type Tally = BTreeMap<(String, Event), u64>;
 
-/// Everything that can be read from a node.
+/// All data that can be read from a node: its logs, and its rows by lookup and by scan.
 #[derive(Clone, Debug, PartialEq)]
 struct Everything {
     logs: Vec<String>,
@@ -53,8 +56,8 @@ struct Everything {
     scans: BTreeMap<GroupId, Contents>,
 }
 
-/// Returns a killed node that has everything: a log that lapped the ring, cold entries, runs with large values, and rows
-/// and chunks of format 2 that are not converted yet.
+/// Returns the disk of a killed node with every kind of data: a log that has wrapped around, cold entries,
+/// runs with large values, and unconverted rows and chunks of format 2.
 fn node() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut world = World::open(Arc::clone(&disk) as _, Model::new(6)).unwrap();
@@ -133,7 +136,7 @@ fn fate_of_flip(disk: &SimDisk, offset: u64, expected: &Everything) -> Event {
     }
 }
 
-/// True when rows may be missing, but none is wrong.
+/// Returns `true` if every row in `found` matches `expected`. Rows may be missing.
 fn is_part(found: &BTreeMap<GroupId, Contents>, expected: &BTreeMap<GroupId, Contents>) -> bool {
     let is_right = |group, key, value| expected[group].get(key) == Some(value);
     found
@@ -188,12 +191,13 @@ fn a_flip_in_a_header_slot_costs_nothing() {
         2 * 252,
         "the other slot says the same"
     );
-    // A larger format number is refused before anything else is believed, as code 73.
+    // The format number is checked before the checksum, so a flip that raises it gives exit code 73.
     let formats = count(&tally, "format", Event::Harmless) + count(&tally, "format", Event::Misnamed);
     assert_eq!(formats, 8, "{tally:?}");
 }
 
-/// Ring offsets of every live record's header, and of its payload, by the kinds of ops in it.
+/// Returns the disk ranges of the headers and payloads of the newest live records. Each payload is labeled
+/// with the kinds of operations in it.
 fn records(disk: &SimDisk) -> Vec<(String, std::ops::Range<u64>)> {
     let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS)).unwrap();
     let salt = opened.store.engine.log.salt;
@@ -211,7 +215,7 @@ fn records(disk: &SimDisk) -> Vec<(String, std::ops::Range<u64>)> {
             }
         }
     }
-    // A damaged last record can not be told from a torn one; here no checkpoint reflects it.
+    // Skip the last record. No checkpoint includes it, so damage cannot be distinguished from a torn write.
     found.pop_last();
     let parts = found
         .into_values()
@@ -260,7 +264,7 @@ fn a_flip_in_a_live_record_ends_the_node() {
     assert_eq!(noticed, tally.values().sum::<u64>(), "{tally:?}");
 }
 
-/// The rows of all tables: (table, key, sealed value), as redb has them.
+/// Returns the rows that redb stores, as the table name, the key, and the value with its checksum.
 fn rows(disk: &SimDisk) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     let state = split(Arc::new(disk.kill())).unwrap().state;
     let (_, database) = open_redb(Guard::new().over(state), &options(WORKERS)).unwrap();
@@ -290,7 +294,8 @@ fn rows(disk: &SimDisk) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     rows
 }
 
-/// Where in the state file each row's key and value lie; older copies of pages hold some twice.
+/// Returns sample offsets in the state file within each row's key and value. Some rows occur twice, because
+/// old copies of pages remain.
 fn places_of_rows(disk: &SimDisk) -> Vec<(String, u64)> {
     let rows = rows(disk);
     let mut places = Vec::new();
@@ -324,7 +329,7 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
     let expected = known(&disk);
     let places = places_of_rows(&disk);
     let step = places.len().div_ceil(if is_thorough() { 3_000 } else { 800 });
-    // The rows of these tables are too few to be met by chance.
+    // Always include these two tables, which have too few rows for the sample to hit.
     let is_tried = |(number, (what, _)): &(usize, (String, u64))| {
         number % step == 0 || what.starts_with("identity") || what.starts_with("partitions")
     };
@@ -353,12 +358,14 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
     }
 }
 
-/// A damaged branch sends walks to wrong pages: they may go back, and without a check for ever.
+/// A damaged branch page must be detected or harmless. It can send a scan back to earlier pages, which would
+/// loop forever without a check.
 #[test]
 fn a_flip_in_a_branch_ends_in_a_verdict() {
     let disk = node();
     let expected = known(&disk);
-    // Most pages of the file are free, so the scrubber names the branches that are in use. A start leaves these alone.
+    // Most pages of the file are free, so use the scrubber to find the branch pages in use. Opening the store
+    // does not rewrite them.
     let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS)).unwrap();
     let seen = super::scrub::pass(opened.store.engine()).unwrap();
     let branches = ["pages branch", "cold branch", "data branch", "chunks branch"].map(|kind| {

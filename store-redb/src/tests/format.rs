@@ -1,5 +1,9 @@
-//! Files of every format version ever released: each must open with exactly its content, or be refused by name.
-//! A fixture is a node killed after one of everything, packed: its length, then gaps of zeros and runs of bytes. A new format gets a new fixture and keeps the old ones; `MAKE_FIXTURE=1` makes one that is not there.
+//! Tests that files of every released format open with exactly their content, or are rejected with a specific
+//! error.
+//!
+//! A fixture is the disk of a node that was killed after one operation of every kind. It is packed as its
+//! length, followed by gaps of zeros and runs of bytes. Each new format adds a fixture, and the old ones are
+//! kept. `MAKE_FIXTURE=1` creates a missing fixture.
 
 use super::node::{Node, kill, members, put, replica, split};
 use super::world::{IDENTITY, contents, options, run};
@@ -33,7 +37,8 @@ pub(super) fn fixture(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// A node with a row in every table and an op of every kind in the log behind its last checkpoint, killed.
+/// Returns the disk of a killed node that has a row in every table, and an operation of every kind in the log
+/// after its last checkpoint.
 fn one_of_everything() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut node = Node::open(&disk);
@@ -57,7 +62,8 @@ fn one_of_everything() -> Arc<SimDisk> {
         Payload::Membership(Box::new(members(PARENT))),
         Payload::Command(Stamp(8), put("b", "4")),
     ];
-    node.write_payloads(PARENT, 2, &kinds, 3); // not committed: it moves to the cold table
+    // These entries stay uncommitted, so they move to the cold table.
+    node.write_payloads(PARENT, 2, &kinds, 3);
     node.bury(REMOVED, 101);
     node.commit();
     (0..3).for_each(|_| node.checkpoint());
@@ -102,7 +108,8 @@ fn pack(disk: &SimDisk) -> Vec<u8> {
     out
 }
 
-/// One byte many times, or bytes up to the next such run; returns where they end.
+/// Encodes either one run of a repeated byte, or the literal bytes up to the next such run. Returns the
+/// position after the encoded bytes.
 fn put_run(out: &mut Vec<u8>, bytes: &[u8], first: usize) -> usize {
     const WORTH: usize = 8;
     let same = bytes[first..]
@@ -141,7 +148,7 @@ pub(super) fn unpack(packed: &[u8]) -> Arc<SimDisk> {
     Arc::new(disk)
 }
 
-/// Everything that a start finds, and every row, in words that do not depend on how this version stores it.
+/// Returns a text dump of the recovered groups and all rows. The text does not depend on the storage format.
 fn content(disk: &Arc<SimDisk>) -> String {
     let offline = Offline::open_on(Arc::new(disk.kill())).unwrap();
     content_of(&offline, &Node::open(disk))
@@ -294,7 +301,7 @@ fn the_conversion_of_rows_may_be_cut_short_at_any_call() {
     }
 }
 
-/// A node file of format 1 and no log, as two disks.
+/// Returns two disks: a store of format 1, and an empty disk for the log.
 fn unconverted() -> [Arc<SimDisk>; 2] {
     [
         unpack(&std::fs::read(fixture("format-1.pack")).unwrap()),
@@ -309,7 +316,8 @@ fn disks([state, log]: &[Arc<SimDisk>; 2]) -> Disks {
     }
 }
 
-/// Format 1 takes a short file for one that was stopped cleanly: it would go on without the log.
+/// Asserts that a state file without an embedded log has the current format number. Otherwise the version
+/// that wrote format 1 would treat it as cleanly stopped, and run without the log.
 fn assert_not_taken_for_plain(state: &SimDisk) {
     if state.bytes().unwrap() <= LOG_AT {
         let (_, database) = open_redb(Guard::new().over(Arc::new(state.kill())), &options(1)).unwrap();

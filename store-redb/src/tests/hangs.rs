@@ -1,4 +1,5 @@
-//! A disk that does not answer ends the process: others lead then, and a supervisor hears of it.
+//! Tests that the process exits if the disk hangs, so that other nodes take over leadership and a supervisor
+//! notices.
 
 use super::world::{IDENTITY, birth, options};
 use crate::{ExitReason, Options, SimDisk, Store};
@@ -6,7 +7,7 @@ use multiraft::{Completion, CompletionSink, GroupId, LogBatch, RaftStorage};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-/// How the process ended.
+/// The reason and the message of the simulated process exit.
 static ENDED: Mutex<Option<(ExitReason, String)>> = Mutex::new(None);
 static NEWS: Condvar = Condvar::new();
 

@@ -1,4 +1,5 @@
-//! Births, splits, installs, removals, and what becomes of slots: each rule has a test here that fails without it.
+//! Tests replica creations, splits, snapshot installs, removals and the deletion of unused slots. Each
+//! lifecycle rule in `DESIGN.md` has a test here that fails without it.
 
 use super::node::{Node, Seen, append, birth_of, kill, put, replica, rows, split};
 use super::world::{IDENTITY, Sink, options, run};
@@ -21,7 +22,7 @@ fn new_disk() -> Arc<SimDisk> {
     Arc::new(SimDisk::new())
 }
 
-/// A group with a few keys, all of it in a checkpoint.
+/// Returns a node with one group of three keys, all of them checkpointed.
 fn founded(disk: &Arc<SimDisk>) -> Node {
     let mut node = Node::open(disk);
     node.found(PARENT, replica(PARENT));
@@ -33,13 +34,14 @@ fn founded(disk: &Arc<SimDisk>) -> Node {
 
 const FOUNDED: &[(&str, &str)] = &[("a", "1"), ("m", "2"), ("z", "3")];
 
-// Installs.
+// Tests of snapshot installs.
 
 #[test]
 fn an_install_replaces_state_and_log() {
     let disk = new_disk();
     let mut node = founded(&disk);
-    node.write(PARENT, 1, &[put("b", "4"), put("c", "5")], 2); // never committed: another leader's log wins
+    // These entries are never committed, because another leader's log replaces them.
+    node.write(PARENT, 1, &[put("b", "4"), put("c", "5")], 2);
     node.commit();
     let staging = node.stage(&[("m", "20"), ("n", "21")]);
     node.install(PARENT, staging, EntryId::new(7, 9));
@@ -55,14 +57,15 @@ fn an_install_replaces_state_and_log() {
     assert_eq!(node.group(PARENT), rows(&[("m", "20"), ("n", "21"), ("o", "22")]));
 }
 
-/// The ring's tail is one checkpoint behind: what the log held before the install is still there, and is replayed.
+/// The ring's tail is one checkpoint behind, so recovery replays records from before an install. Their
+/// entries must not return to the log.
 #[test]
 fn a_replayed_ring_does_not_bring_back_the_log_before_an_install() {
     let disk = new_disk();
     let mut node = founded(&disk);
     let many: Vec<Bytes> = (0..9).map(|number| put("stale", &number.to_string())).collect();
     node.write(PARENT, 1, &many, 9);
-    node.submit(); // the same record as the install and what follows it
+    node.submit(); // This write shares a log record with the install below.
     let staging = node.stage(&[("m", "20")]);
     node.install(PARENT, staging, EntryId::new(7, 6));
     node.commit();
@@ -135,8 +138,8 @@ fn a_snapshot_at_or_below_commit_installs_nothing() {
     assert_eq!(rows_in_redb(&node), 4, "what was staged is gone");
 }
 
-/// The checkpoint runs while the install becomes durable: what was frozen before it belongs to a dead slot and a log
-/// that is gone.
+/// An install becomes durable while a checkpoint is running. The rows frozen before the install belong to a
+/// replaced slot and log, and must not reappear.
 #[test]
 fn what_was_frozen_before_an_install_does_not_come_back() {
     let disk = new_disk();
@@ -145,7 +148,7 @@ fn what_was_frozen_before_an_install_does_not_come_back() {
     node.commit();
     let staging = node.stage(&[("m", "20")]);
     node.freeze();
-    node.write(PARENT, 1, &[put("c", "5")], 0); // applied, and not frozen
+    node.write(PARENT, 1, &[put("c", "5")], 0); // This write is applied, but not frozen.
     node.commit();
     node.install(PARENT, staging, EntryId::new(7, 9));
     node.commit();
@@ -190,7 +193,7 @@ fn an_abandoned_staging_is_deleted_at_once_and_after_a_restart() {
         "the rest of the process run must not keep it"
     );
     let staging = offer(&node);
-    let disk = kill(node, &disk); // the process dies before it could say so
+    let disk = kill(node, &disk); // The process dies before it can abandon the snapshot.
     std::mem::forget(staging);
     let mut node = Node::open(&disk);
     assert_eq!(rows_in_redb(&node), 4);
@@ -204,7 +207,7 @@ fn an_abandoned_staging_is_deleted_at_once_and_after_a_restart() {
     assert_eq!(node.group(PARENT), rows(FOUNDED));
 }
 
-// Tombstones.
+// Tests of tombstones.
 
 #[test]
 fn a_tombstone_forbids_lower_replicas_for_good() {
@@ -212,7 +215,7 @@ fn a_tombstone_forbids_lower_replicas_for_good() {
     let mut node = founded(&disk);
     node.bury(PARENT, 25);
     node.commit();
-    node.bury(PARENT, 22); // only moves forward
+    node.bury(PARENT, 22); // A lower tombstone has no effect.
     node.commit();
     let mut disk = kill(node, &disk);
     for round in 0..4 {
@@ -228,7 +231,7 @@ fn a_tombstone_forbids_lower_replicas_for_good() {
                 .is_empty()
         );
         node.groups.clear();
-        // The second one lets the ring forget the tombstone's record.
+        // The second checkpoint moves the ring's tail past the tombstone's record.
         (0..round).for_each(|_| node.checkpoint());
         disk = kill(node, &disk);
     }
@@ -247,7 +250,7 @@ fn a_removed_group_leaves_neither_log_nor_data() {
     let mut node = founded(&disk);
     node.write(PARENT, 1, &[put("b", "4")], 1);
     node.commit();
-    (0..3).for_each(|_| node.checkpoint()); // the log is in the cold table now
+    (0..3).for_each(|_| node.checkpoint()); // These checkpoints move the log to the cold table.
     node.bury(PARENT, 21);
     node.commit();
     let disk = kill(node, &disk);
@@ -259,7 +262,7 @@ fn a_removed_group_leaves_neither_log_nor_data() {
     assert!(Node::open(&kill(node, &disk)).restored.is_empty());
 }
 
-/// A checkpoint is being written when the tombstone becomes durable.
+/// A tombstone that becomes durable while a checkpoint is being written must still remove the group.
 #[test]
 fn a_checkpoint_does_not_bring_a_removed_group_back() {
     let disk = new_disk();
@@ -276,9 +279,10 @@ fn a_checkpoint_does_not_bring_a_removed_group_back() {
     assert!(Node::open(&kill(node, &disk)).restored.is_empty());
 }
 
-// Births.
+// Tests of replica creations and splits.
 
-/// A parent that was split, and whose log does not know yet that this is committed; the child is not born durably.
+/// Returns a node that has applied a split only in memory. Neither the split's commit index nor the child's
+/// creation is durable.
 fn split_in_memory(disk: &Arc<SimDisk>) -> Node {
     let mut node = founded(disk);
     node.write(PARENT, 1, &[put("n", "4"), split(CHILD, "m")], 2);
@@ -312,7 +316,8 @@ fn a_birth_carries_its_parent_past_the_split() {
     assert_eq!(node.group(CHILD), rows(&[RIGHT, &[("q", "5")]].concat()));
 }
 
-/// The cut sees the split applied, but the record of the birth is not durable.
+/// A checkpoint that includes an applied split must store both parent and child, even if the child's creation
+/// record is not durable.
 #[test]
 fn a_checkpoint_never_holds_half_a_split() {
     let disk = new_disk();
@@ -330,14 +335,14 @@ fn a_birth_is_history_once_the_child_has_a_row() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.freeze();
-    node.commit(); // the birth
+    node.commit(); // Make the child's creation durable.
     assert!(node.store.checkpoint_once());
     let disk = kill(node, &disk);
     let mut node = Node::open(&disk);
     assert_split(&node);
     node.write(CHILD, 6, &[append("q", "5")], 0);
     node.commit();
-    // Its row reflects the entry; the ring still holds the birth.
+    // The child's row now includes the entry, while the ring still holds its creation record.
     node.checkpoint();
     let disk = kill(node, &disk);
     let node = Node::open(&disk);
@@ -345,7 +350,8 @@ fn a_birth_is_history_once_the_child_has_a_row() {
     assert_eq!(node.group(CHILD), rows(&[RIGHT, &[("q", "5")]].concat()));
 }
 
-/// The cut is from before the split; the record of the birth is there before the checkpoint is written.
+/// The memtables are frozen before a split, and the child's creation becomes durable before the checkpoint is
+/// written. That checkpoint must not store a row for the child.
 #[test]
 fn a_checkpoint_from_before_a_split_holds_no_row_of_the_child() {
     let disk = new_disk();
@@ -354,7 +360,7 @@ fn a_checkpoint_from_before_a_split_holds_no_row_of_the_child() {
     node.commit();
     node.freeze();
     node.apply(PARENT, 5);
-    node.commit(); // the birth
+    node.commit(); // Make the child's creation durable.
     assert!(node.store.checkpoint_once());
     assert!(
         !node.storage.is_settled(PARENT),
@@ -370,7 +376,8 @@ fn a_checkpoint_from_before_a_split_holds_no_row_of_the_child() {
     assert_split(&Node::open(&kill(node, &disk)));
 }
 
-/// Checkpoints between a restart and the replay of the parent keep the record of the birth.
+/// Checkpoints that run after a restart, but before the parent is replayed, must keep the child's creation
+/// record.
 #[test]
 fn checkpoints_before_the_replay_of_a_split_lose_nothing() {
     let disk = new_disk();
@@ -436,7 +443,8 @@ fn a_parent_is_neither_installed_nor_removed_before_its_child_has_a_row() {
     }
 }
 
-/// A checkpoint with a row of the child is being written while the record of its birth becomes durable: not settled.
+/// A child's creation becomes durable while the checkpoint with its row is still being written. The parent
+/// must not count as settled until that checkpoint is durable.
 #[test]
 fn a_checkpoint_under_way_settles_nothing() {
     let inner = new_disk();
@@ -458,7 +466,7 @@ fn a_checkpoint_under_way_settles_nothing() {
     assert!(node.storage.is_settled(PARENT));
 }
 
-/// A worker freezes at the end of the very turn that submits a birth.
+/// A checkpoint must succeed if the worker freezes in the same turn in which it submits a replica's creation.
 #[test]
 fn a_cut_in_the_turn_of_a_birth_waits_for_nobody() {
     let disk = new_disk();
@@ -472,7 +480,7 @@ fn a_cut_in_the_turn_of_a_birth_waits_for_nobody() {
     assert_eq!(node.groups[&PARENT].replica, replica(PARENT));
 }
 
-/// The child's replica had voted before this node applied the split.
+/// A vote that the child's replica cast before this node applied the split must survive the split.
 #[test]
 fn a_vote_from_before_the_birth_is_kept() {
     for (checkpoints, freezes) in [(0, false), (1, false), (2, true), (0, true)] {
@@ -489,7 +497,7 @@ fn a_vote_from_before_the_birth_is_kept() {
         node.commit();
         node.apply(PARENT, 5);
         if freezes {
-            node.checkpoint(); // with a row of the child, but not its birth
+            node.checkpoint(); // The checkpoint has a row for the child, whose creation is not durable yet.
         }
         node.commit();
         let mut node = Node::open(&kill(node, &disk));
@@ -507,7 +515,8 @@ fn a_vote_from_before_the_birth_is_kept() {
     }
 }
 
-/// The child's row is durable, then a vote from before the split becomes durable, and the birth does not.
+/// The child's row becomes durable, followed by a vote from before the split, while the child's creation does
+/// not. The old vote must not lower the child's term.
 #[test]
 fn a_vote_that_is_late_does_not_take_a_child_back_before_its_first_term() {
     for checkpoints in [0, 1, 2] {
@@ -523,7 +532,7 @@ fn a_vote_that_is_late_does_not_take_a_child_back_before_its_first_term() {
         node.submit();
         node.apply(PARENT, 5);
         node.checkpoint();
-        node.settle(&[]); // the vote
+        node.settle(&[]); // Make the vote durable.
         (0..checkpoints).for_each(|_| node.checkpoint());
         let node = Node::open(&kill(node, &disk));
         assert_split(&node);
@@ -537,7 +546,7 @@ fn a_vote_that_is_late_does_not_take_a_child_back_before_its_first_term() {
     }
 }
 
-/// A group is removed while a checkpoint copies its log to the cold table.
+/// Removing a group while a checkpoint copies its log to the cold table must leave no cold entries behind.
 #[test]
 fn a_removal_during_a_checkpoint_leaves_no_cold_entries() {
     let inner = new_disk();
@@ -562,7 +571,7 @@ fn a_removal_during_a_checkpoint_leaves_no_cold_entries() {
     assert_eq!(cold_in_redb(&node), 0);
 }
 
-/// A disk that lets something happen in the middle of a write of the state file.
+/// A disk wrapper that runs a callback in the middle of a write to the state file.
 struct Meddled {
     disk: Arc<SimDisk>,
     deed: Mutex<Option<Box<dyn FnOnce() + Send>>>,
@@ -640,7 +649,7 @@ fn a_checkpoint_settles_a_parent() {
     for removes in [true, false] {
         let disk = new_disk();
         let mut node = split_in_memory(&disk);
-        node.freeze(); // with a row of the child, but not its birth
+        node.freeze(); // The frozen rows include the child, whose creation is not durable yet.
         node.commit();
         assert!(!node.storage.is_settled(PARENT), "the checkpoint is not durable");
         assert!(node.store.checkpoint_once());
@@ -679,7 +688,7 @@ fn a_stop_right_after_a_split_keeps_the_log() {
     assert_split(&node);
 }
 
-// Slots.
+// Tests of shared and unused slots.
 
 #[test]
 fn a_shared_slot_keeps_what_is_mapped() {
@@ -697,7 +706,8 @@ fn a_shared_slot_keeps_what_is_mapped() {
     assert_eq!(node.group(CHILD), rows(RIGHT));
 }
 
-/// What is dead is not stored: a start finds it by looking at what redb holds and rows map.
+/// The list of key ranges to delete is not stored. A restart must rebuild it by comparing the stored rows
+/// with the ranges that groups own.
 #[test]
 fn deletion_goes_on_after_a_restart_at_any_step() {
     let disk = new_disk();
@@ -743,7 +753,7 @@ fn deletion_goes_on_after_a_restart_at_any_step() {
     assert_eq!(node.group(CHILD), rows(RIGHT));
 }
 
-// Snapshots.
+// Tests of outgoing snapshots.
 
 #[test]
 fn a_snapshot_is_one_moment_whatever_happens_meanwhile() {
@@ -785,7 +795,8 @@ fn snapshots_are_bounded_in_number_and_time() {
     assert!(snapshot.next_rows(1).is_err(), "its pages are free");
 }
 
-/// The row in redb is older than an install in the log: nobody could go on from there.
+/// No snapshot may be made from a group row that is older than an install in the log, because the entries
+/// after that row are gone.
 #[test]
 fn a_row_of_a_replaced_log_makes_no_snapshot() {
     let disk = new_disk();
@@ -798,15 +809,17 @@ fn a_row_of_a_replaced_log_makes_no_snapshot() {
     assert_eq!(node.store.snapshot(PARENT).unwrap().applied(), EntryId::new(7, 9));
 }
 
-// All of it, with the power cut anywhere.
+// A test of all lifecycle events, with a power cut at every disk call.
 
-/// One step of a long life; each ends acknowledged.
+/// Runs step `number` of a fixed script, and waits for its acknowledgement. Returns `false` after the last
+/// step.
 fn step(node: &mut Node, number: usize) -> bool {
     match number {
         0 => node.found(PARENT, replica(PARENT)),
         1 => node.write(PARENT, 1, &[put("a", "1"), put("m", "2"), put("z", "3")], 0),
         2 => node.write(PARENT, 1, &[put("n", "4"), split(CHILD, "m")], 1),
-        // As if the others had committed it: only the birth says so to this node's log.
+        // Apply the split as if the other replicas had committed it. Only the child's creation record stores
+        // that commit index.
         3 => node.apply(PARENT, 5),
         4 => node.write(CHILD, 6, &[append("q", "5"), append("m", "6")], 0),
         5 => node.write(PARENT, 1, &[append("a", "7")], 0),
@@ -835,7 +848,7 @@ fn step(node: &mut Node, number: usize) -> bool {
     true
 }
 
-/// Runs the steps from one on; how many were acknowledged, and what is seen then.
+/// Runs the script from step `from`, and records in `log` the contents of all groups before each step.
 fn live(disk: &Arc<SimDisk>, from: usize, log: &mut Vec<Seen>) {
     let Ok(mut node) = Node::try_open(disk) else {
         return;
@@ -874,7 +887,7 @@ fn a_power_cut_anywhere_in_a_long_life_loses_and_resurrects_nothing() {
                 node.seen()
             );
         };
-        // Life goes on to the same end.
+        // The rest of the script must produce the same states as the run without a crash.
         while step(&mut node, at) {
             at += 1;
             assert_eq!(node.seen(), history[at], "step {at} after a cut at {operation}");
@@ -913,7 +926,8 @@ fn count<K: redb::Key, V: redb::Value>(node: &Node, table: redb::TableDefinition
     usize::try_from(transaction.open_table(table).unwrap().len().unwrap()).unwrap()
 }
 
-/// Real threads: more than may wait is offered, the checkpointer takes it piece by piece, an install makes it a group's.
+/// With real threads, a snapshot that is larger than the staging queue is written piece by piece, and can
+/// then be installed.
 #[test]
 fn a_large_snapshot_streams_through_the_checkpointer() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! One group on one worker, whose checkpoints wait until the test takes them.
+//! Provides a test node with one group on one worker, whose checkpoints run only when the test asks for them.
 
 use super::world::{IDENTITY, birth, command, options, replica};
 use crate::{Disk, OpenError, Store, WorkerState, WorkerStorage};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) const GROUP: GroupId = GroupId(4);
 
-/// Counts batches that became durable.
+/// A completion sink that counts durable batches.
 #[derive(Default)]
 struct Acknowledged(AtomicU64);
 
@@ -23,20 +23,20 @@ impl CompletionSink for Acknowledged {
     }
 }
 
-/// See the module's text.
+/// A store with one worker and one group, which a test drives without threads.
 pub(super) struct Lone {
     pub(super) store: Store,
     pub(super) storage: WorkerStorage,
     pub(super) state: WorkerState,
     sink: Arc<Acknowledged>,
     batches: u64,
-    /// The last entry submitted, and the last one applied.
+    /// The index of the last entry submitted.
     pub(super) last: u64,
     applied: u64,
 }
 
 impl Lone {
-    /// Opens; what was committed before is applied again.
+    /// Opens the store, and applies the entries that were committed before.
     pub(super) fn open(disk: Arc<dyn Disk>) -> Result<Lone, OpenError> {
         let opened = Store::open_on(disk, IDENTITY, options(1))?;
         let sink = Arc::new(Acknowledged::default());
@@ -88,7 +88,7 @@ impl Lone {
         });
     }
 
-    /// Writes a key durably and applies it: a value of so many bytes, or none.
+    /// Writes a value of `length` bytes to `key` durably, and applies it. A length of 0 deletes the key.
     pub(super) fn write(&mut self, key: u64, length: usize) {
         let entry = command(1, self.last + 1, key, length);
         self.submit(None, None, vec![entry.clone()]);
@@ -113,7 +113,8 @@ impl Lone {
         assert_eq!(acknowledged, self.batches, "{what}: {:?}", self.store.stats());
     }
 
-    /// Freezes if a checkpoint is wanted, and tries to write it.
+    /// Freezes the memtable if a checkpoint is due, and tries to write the checkpoint. Returns `true` if one
+    /// was written.
     pub(super) fn try_checkpoint(&mut self) -> bool {
         if let Some(cut) = self.storage.cut_wanted() {
             self.state.freeze(cut);

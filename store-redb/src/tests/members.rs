@@ -1,4 +1,4 @@
-//! Memberships come back from a restart as they were written: from the log, and from the row of a checkpoint.
+//! Tests that a restart restores memberships exactly, both from the log and from a checkpoint's group row.
 
 use super::node::{Node, kill, members, put, replica};
 use crate::{Closed, SimDisk};
@@ -8,7 +8,8 @@ use std::sync::Arc;
 const GROUP: GroupId = GroupId(7);
 const NEW: ReplicaId = ReplicaId(79);
 
-/// The second founder becomes a learner, and a new replica takes its place.
+/// Returns a joint membership in which the second initial voter becomes a learner, and a new replica takes
+/// its place.
 fn joint() -> Membership {
     let mut joint = members(GROUP);
     let demoted = ReplicaId(71);
@@ -19,7 +20,7 @@ fn joint() -> Membership {
     joint
 }
 
-/// What is in force: the last one in the log.
+/// Returns the membership in effect, which is the last one in the log.
 fn in_force(group: &RestoredGroup) -> Membership {
     let entries = group.restored.entries.iter().rev();
     let mut memberships = entries.filter_map(|entry| match &entry.payload {
@@ -59,7 +60,8 @@ fn a_joint_membership_comes_back_from_the_log_from_a_checkpoint_and_without_its_
     assert_eq!(in_force(found), joint().left());
 }
 
-/// What the node knows of a group (its descriptor) names the members, and comes only with a row.
+/// A group's descriptor lists its members, and is stored only with a group row. A shutdown right after a
+/// membership change must therefore let the next start apply the change again.
 #[test]
 fn a_clean_stop_right_after_a_change_of_the_membership_keeps_the_log_so_that_it_is_applied_again() {
     let disk = Arc::new(SimDisk::new());

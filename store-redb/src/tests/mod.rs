@@ -1,4 +1,4 @@
-//! Tests of the whole crate; each file names its subject.
+//! Tests of the crate as a whole, with one file for each subject.
 
 mod amend;
 mod conformance;
@@ -23,7 +23,8 @@ mod space;
 mod threads;
 mod world;
 
-/// True in the long run of these tests, see CONTRIBUTING.md: every call and way, not a sample.
+/// Returns `true` if `FLOTILLA_THOROUGH` is set. Tests then try every case instead of a sample. See
+/// CONTRIBUTING.md.
 fn is_thorough() -> bool {
     std::env::var_os("FLOTILLA_THOROUGH").is_some()
 }

@@ -1,5 +1,6 @@
-//! A small worker for tests of births, splits, installs and removals: it writes, applies, freezes and replays like a
-//! real one, step by step, over a simulated disk.
+//! Provides a minimal worker for tests of replica creations, splits, snapshot installs and removals.
+//!
+//! It writes, applies, freezes and replays like a real worker, one step at a time, on a simulated disk.
 
 use super::world::{IDENTITY, Sink, contents, options};
 use crate::{Disk, OpenError, Opened, Rows, SimDisk, SplitOutcome, Store, WorkerState, WorkerStorage};
@@ -12,23 +13,23 @@ use multiraft::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What all groups hold, as their readers see it.
+/// The keys and values of all groups, as reads return them.
 pub(super) type Seen = BTreeMap<GroupId, BTreeMap<Vec<u8>, Bytes>>;
 
-/// One group of the worker.
+/// The test worker's state of one group.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) replica: ReplicaId,
     pub(super) applied: EntryId,
     pub(super) last: EntryId,
     descriptor: Bytes,
-    /// As of `applied`.
+    /// The membership as of the entry `applied`.
     membership: Membership,
     /// Entries that are not applied yet.
     waiting: Vec<Entry>,
 }
 
-/// The worker and its store.
+/// A test worker together with its store.
 pub(super) struct Node {
     pub(super) store: Store,
     pub(super) storage: WorkerStorage,
@@ -38,21 +39,22 @@ pub(super) struct Node {
     pub(super) restored: Vec<RestoredGroup>,
     batches: u64,
     next: LogBatch,
-    /// What `Installed` said last.
+    /// Whether the last `Completion::Installed` reported that the install took effect.
     pub(super) is_installed: Option<bool>,
 }
 
-/// A command that sets a key.
+/// Returns a command that sets a key.
 pub(super) fn put(key: &str, value: &str) -> Bytes {
     Bytes::from(format!("p{key}={value}"))
 }
 
-/// A command that appends to the value of a key: to apply it twice shows.
+/// Returns a command that appends to a key's value. It is not idempotent, so a test can detect that it was
+/// applied twice.
 pub(super) fn append(key: &str, value: &str) -> Bytes {
     Bytes::from(format!("+{key}={value}"))
 }
 
-/// A command that splits its group: the keys from `start` on are the child's.
+/// Returns a command that splits its group, and moves the keys from `start` onward to `child`.
 pub(super) fn split(child: GroupId, start: &str) -> Bytes {
     Bytes::from(format!("s{}={start}", child.0))
 }
@@ -68,7 +70,7 @@ pub(super) fn members(group: GroupId) -> Membership {
     ])
 }
 
-/// Where children begin.
+/// The entry ID after which the log of a split's child begins.
 const CHILD_BASE: EntryId = EntryId {
     term: Term(5),
     index: Index(5),
@@ -87,7 +89,7 @@ impl Node {
         Store::open_on(disk, IDENTITY, options(1)).map(Node::of)
     }
 
-    /// The workers have ended.
+    /// Drops the worker, and returns its store.
     pub(super) fn into_store(self) -> Store {
         self.store
     }
@@ -115,7 +117,7 @@ impl Node {
         node
     }
 
-    /// Applies what a restart found to be committed.
+    /// Restores a recovered group, and applies its committed entries.
     fn replay(&mut self, found: RestoredGroup) {
         let restored = found.restored;
         let at = |index: Index| match index == restored.truncated.index {
@@ -143,7 +145,7 @@ impl Node {
         self.apply(found.group, restored.commit.0);
     }
 
-    /// Applies up to and including an index.
+    /// Applies the group's entries up to and including index `upto`.
     pub(super) fn apply(&mut self, group: GroupId, upto: u64) {
         loop {
             let found = self.groups.get_mut(&group).unwrap();
@@ -194,7 +196,7 @@ impl Node {
         }
     }
 
-    /// A replica is born with the next batch.
+    /// Adds the creation of a replica to the next batch.
     pub(super) fn bear(&mut self, birth: Birth) {
         let group = Group {
             replica: birth.replica,
@@ -212,7 +214,8 @@ impl Node {
         self.bear(birth_of(group, replica));
     }
 
-    /// Commands for the group's log, in the next batch, with a commit mark so many entries behind its end.
+    /// Adds commands for the group's log to the next batch. The commit index is set `behind` entries before
+    /// the end of the log.
     pub(super) fn write(&mut self, group: GroupId, term: u64, commands: &[Bytes], behind: u64) {
         let commands = commands.iter();
         let payloads: Vec<_> = commands
@@ -221,7 +224,8 @@ impl Node {
         self.write_payloads(group, term, &payloads, behind);
     }
 
-    /// The same with entries of any kind.
+    /// Adds entries of any kind for the group's log to the next batch. The commit index is set `behind`
+    /// entries before the end of the log.
     pub(super) fn write_payloads(&mut self, group: GroupId, term: u64, payloads: &[Payload], behind: u64) {
         let found = self.groups.get_mut(&group).unwrap();
         let entries: Vec<Entry> = payloads
@@ -249,7 +253,7 @@ impl Node {
         });
     }
 
-    /// Stages rows, durably.
+    /// Stages a snapshot with these rows durably, and returns its ID.
     pub(super) fn stage(&mut self, rows: &[(&str, &str)]) -> StagingId {
         let mut staging = self.store.stage().unwrap();
         for (key, value) in rows {
@@ -261,7 +265,7 @@ impl Node {
         staging.hand_over()
     }
 
-    /// A snapshot takes the group's place, with the next batch.
+    /// Adds the install of a staged snapshot to the next batch.
     pub(super) fn install(&mut self, group: GroupId, staging: StagingId, snapshot: EntryId) {
         self.next.installs.push(Install {
             group,
@@ -278,7 +282,7 @@ impl Node {
         });
     }
 
-    /// The replica is removed, with the next batch.
+    /// Adds a tombstone to the next batch, which removes the group's replica.
     pub(super) fn bury(&mut self, group: GroupId, lowest: u64) {
         self.groups.remove(&group);
         self.next.tombstones.push(Tombstone {
@@ -295,7 +299,7 @@ impl Node {
         self.storage.submit(batch);
     }
 
-    /// Submits the next batch and makes it durable; what is committed is applied.
+    /// Submits the next batch, makes it durable, and applies the committed entries.
     pub(super) fn commit(&mut self) {
         let marks: Vec<_> = self
             .next
@@ -320,7 +324,7 @@ impl Node {
         }
     }
 
-    /// Makes everything submitted durable.
+    /// Makes all submitted batches durable, and switches to the snapshots of `installs` that took effect.
     pub(super) fn settle(&mut self, installs: &[Install]) {
         while self.store.commit_once() {}
         while let Some(completion) = self.sink.take() {
@@ -343,7 +347,7 @@ impl Node {
         }
     }
 
-    /// Freezes for a checkpoint.
+    /// Requests a checkpoint, and freezes the memtable for it.
     pub(super) fn freeze(&mut self) {
         self.store.want_checkpoint();
         let cut = self.storage.cut_wanted().unwrap();
@@ -359,20 +363,21 @@ impl Node {
         self.storage.freeze(cut, rows.collect());
     }
 
-    /// A whole checkpoint.
+    /// Freezes the memtable and writes a checkpoint.
     pub(super) fn checkpoint(&mut self) {
         self.freeze();
         assert!(self.store.checkpoint_once());
     }
 
-    /// Truncates every log as far as it may be.
+    /// Truncates every group's log as far as the checkpoints allow.
     pub(super) fn truncate(&mut self) {
         for (group, found) in &self.groups {
             self.storage.truncate(*group, found.applied.index);
         }
     }
 
-    /// Deletes everything that nobody maps, as far as checkpoints allow; how many transactions that took.
+    /// Runs the merge thread's steps until none is left, which deletes the rows that belong to no group.
+    /// Returns the number of steps.
     pub(super) fn tidy(&mut self) -> usize {
         std::iter::from_fn(|| self.store.tidy_once().then_some(())).count()
     }
@@ -400,13 +405,13 @@ pub(super) fn birth_of(group: GroupId, replica: ReplicaId) -> Birth {
     }
 }
 
-/// Keys and values, for comparison with what is seen.
+/// Converts key-value pairs into a map, for comparison with a group's contents.
 pub(super) fn rows(pairs: &[(&str, &str)]) -> BTreeMap<Vec<u8>, Bytes> {
     let owned = |(key, value): &(&str, &str)| (key.as_bytes().to_vec(), Bytes::from(value.to_string()));
     pairs.iter().map(owned).collect()
 }
 
-/// The process dies, the system lives.
+/// Simulates a process crash without a power cut, and returns the disk for the restart.
 pub(super) fn kill(node: Node, disk: &Arc<SimDisk>) -> Arc<SimDisk> {
     drop(node);
     Arc::new(disk.kill())

@@ -1,4 +1,5 @@
-//! Files looked at offline: what a kill, a clean stop and damage leave, and that looking changes nothing.
+//! Tests offline inspection of stores that were killed, shut down cleanly or damaged, and checks that it does
+//! not modify the files.
 
 use super::lone::Lone;
 use super::world::{Model, World};
@@ -9,7 +10,7 @@ use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// A node with data, checkpoints and a log, stopped one way or the other.
+/// Returns the disk of a node with data, checkpoints and a log, which was either shut down cleanly or killed.
 fn stopped(is_clean: bool) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let mut world = World::open(Arc::clone(&disk) as _, Model::new(5)).unwrap();
@@ -106,7 +107,8 @@ fn a_group_is_shown_alone() {
     }
 }
 
-/// What `check` calls sound shows every row; a flip that hides or changes one is found. redb panics on some pages.
+/// If `check` reports no problem, every row must be intact. A bit flip that hides or changes a row must be
+/// detected, which includes a panic in redb.
 #[test]
 fn no_flipped_bit_hides_a_row_from_the_check() {
     let disk = stopped(true);

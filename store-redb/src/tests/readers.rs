@@ -1,5 +1,7 @@
-//! Clients and peers read a state larger than redb's cache while it is written and checkpointed: redb then also writes from the threads
-//! that read, and nothing may be lost by it. A seed draws every size; `FLOTILLA_READERS_SEED=N` repeats one.
+//! Tests concurrent reads of a state that is larger than redb's cache, while it is written and checkpointed.
+//!
+//! Under that load, redb also writes pages from the threads that read, and no data may be lost. A seed
+//! determines all sizes. `FLOTILLA_READERS_SEED=N` repeats one run.
 
 use super::is_thorough;
 use super::world::{IDENTITY, Random, birth, command, options, replica};
@@ -15,16 +17,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const GROUP: GroupId = GroupId(2);
-/// What the state has in the end, about: much more than any cache here.
+/// The approximate final size of the state, which is much larger than any cache in this test.
 const STATE_BYTES: u64 = 3 << 20;
-/// What is written with one seed, about, so that each key is written several times and redb uses its pages again.
+/// The approximate number of bytes written for one seed. Each key is written several times, so that redb
+/// reuses its pages.
 const WRITTEN_BYTES: u64 = 5 * STATE_BYTES;
-/// One seed sees at least so many checkpoints. On a slow disk each takes in more, and more is written.
+/// The minimum number of checkpoints for one seed. On a slow disk each checkpoint covers more writes, so the
+/// test writes more.
 const CHECKPOINTS: u64 = 6;
-/// Lost pages can keep redb turning for ever.
+/// The time limit for waiting on the store, because lost pages can make redb loop forever.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What is written, and how.
+/// The randomly chosen workload parameters of one seed.
 struct Draws {
     random: Random,
     keys: u64,
@@ -54,7 +58,8 @@ impl Draws {
         }
     }
 
-    /// Of the entry that wrote the key last; 0: none did.
+    /// Returns the value that the entry at `index` writes. An index of 0 means that the key was never
+    /// written, and gives `None`.
     fn value(&self, index: u64) -> Option<Bytes> {
         let mut value = vec![(index % 251) as u8; self.value_bytes as usize];
         value[..8].copy_from_slice(&index.to_be_bytes());
@@ -66,18 +71,18 @@ struct Sink(Mutex<Sender<Completion>>);
 
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
-        // The worker may be done already.
+        // The worker may have exited already, so ignore the error.
         let _ = self.0.lock().unwrap().send(completion);
     }
 }
 
-/// One worker, which also serves reads.
+/// A worker that writes to one group and also reads from it.
 struct Worker {
     draws: Draws,
     storage: WorkerStorage,
     state: WorkerState,
     completions: Receiver<Completion>,
-    /// The entry that wrote each key last.
+    /// For each key, the index of the entry that wrote it last.
     written: Vec<u64>,
     applied: u64,
 }
@@ -111,7 +116,7 @@ impl Worker {
         }
     }
 
-    /// Until the batch is durable. Takes part in checkpoints meanwhile.
+    /// Waits until the submitted batch is durable, and takes part in checkpoints meanwhile.
     fn wait(&mut self) {
         loop {
             self.freeze();
@@ -156,16 +161,17 @@ impl Worker {
     }
 }
 
-/// A peer is sent one snapshot after the other, slowly.
+/// Reads one snapshot after another, slowly, as if sending them to a peer.
 fn send_snapshots(store: &Store, done: &AtomicBool) {
     while !done.load(Ordering::Relaxed) {
         let Ok(mut snapshot) = store.snapshot(GROUP) else {
-            std::thread::sleep(Duration::from_millis(3)); // pace: there is none before the first checkpoint
+            // pace: no snapshot exists before the first checkpoint
+            std::thread::sleep(Duration::from_millis(3));
             continue;
         };
         while !done.load(Ordering::Relaxed) && snapshot.next_rows(1 << 18).is_ok_and(|rows| !rows.is_empty())
         {
-            std::thread::sleep(Duration::from_millis(2)); // pace: the network takes its time
+            std::thread::sleep(Duration::from_millis(2)); // pace: simulates the network's delay
         }
     }
 }
@@ -191,10 +197,10 @@ fn play(seed: u64) {
         for _ in 0..worker.draws.snapshots {
             scope.spawn(|| send_snapshots(&store, &done));
         }
-        // Dropped also when a check fails: the others end, too.
+        // The guard also stops the other threads if a check panics.
         let _end = End(&done);
         let batches = WRITTEN_BYTES / (worker.draws.entries * worker.draws.value_bytes);
-        // The ring is small, and only a checkpoint gives its room back: so this ends.
+        // The loop terminates, because the small ring forces checkpoints.
         for number in (1..).take_while(|&number| number <= batches || store.stats().checkpoints < CHECKPOINTS)
         {
             worker.write(number);

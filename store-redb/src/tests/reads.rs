@@ -1,4 +1,5 @@
-//! Reads merge memtables and redb: compared with one ordered map under random writes, freezes and checkpoints.
+//! Tests that reads combine the memtables and the stored rows correctly, by comparing them with an ordered
+//! map under random writes, freezes and checkpoints.
 
 use super::world::{IDENTITY, Sink, birth, options};
 use crate::testing::SimDisk;
@@ -23,7 +24,7 @@ enum Action {
 }
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    // Few letters, so that keys meet; 0xff and the empty key are the borders.
+    // Use few distinct bytes, so that keys collide. The empty key and 0xff cover the boundaries.
     vec(prop_oneof![Just(0_u8), Just(b'a'), Just(b'b'), Just(0xff)], 0..4)
 }
 
@@ -111,7 +112,7 @@ impl Node {
         found
     }
 
-    /// The beginnings of all values of a group, as a walk shows them and one by one.
+    /// Returns the beginning of every value in a group, as a scan finds it. Checks that point lookups agree.
     fn heads(&self, group: GroupId) -> Vec<(Vec<u8>, Head)> {
         let mut found = Vec::new();
         self.state.scan_heads(group, &[], None, &mut |key, head| {
@@ -204,7 +205,7 @@ proptest! {
     }
 }
 
-/// The first keys of a group, as whoever purges it looks for them.
+/// Returns the first `count` keys of a group, scanning as a purge would.
 fn first(node: &Node, count: usize) -> Vec<Vec<u8>> {
     let found = node.scan(GROUPS[0], b"", Some(b"z"), count);
     found.into_iter().map(|(key, _)| key).collect()
@@ -258,7 +259,8 @@ fn what_comes_and_goes_among_removed_keys_does_not_make_scans_walk_over_them_aga
     );
 }
 
-/// A queue whose front was deleted and checkpointed. No merge runs, so the tombstones stay in their runs.
+/// Scans of a queue must not repeatedly pass the tombstones of its deleted and checkpointed front. No merge
+/// runs, so the tombstones stay in their runs.
 #[test]
 fn the_scan_of_a_queue_does_not_walk_over_stored_tombstones_again() {
     const KEYS: usize = 1000;

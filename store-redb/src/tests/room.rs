@@ -1,5 +1,5 @@
-//! Backpressure: what `room` promises is kept while nothing is checkpointed, and what it reserves is there for hard
-//! states and births.
+//! Tests backpressure. Writes within the capacity that `room` reports must fit even if no checkpoint runs,
+//! and the reserve must remain for hard states and replica creations.
 
 use super::lone::{GROUP, Lone};
 use super::world::{IDENTITY, Random, command, options};
@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Lone {
-    /// One turn that takes entries, each of up to `most` bytes, as long as there is room, as a worker does.
+    /// Simulates a worker's turn that accepts entries of up to `most` bytes while there is capacity. Returns
+    /// the number accepted.
     fn fill_turn(&mut self, random: &mut Random, most: u64) -> usize {
         let mut room = self.storage.room().log_bytes;
         let mut entries = Vec::new();
@@ -31,7 +32,7 @@ impl Lone {
         taken
     }
 
-    /// Turns and commits in any order, until ten turns in a row were refused everything.
+    /// Runs turns and commits in random order, until ten consecutive turns could not accept any entry.
     fn fill(&mut self, random: &mut Random, most: u64) {
         let mut refused = 0;
         while refused < 10 {
@@ -109,7 +110,7 @@ fn a_ring_that_stays_full_after_a_checkpoint_wants_another_one() {
     let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
     lone.fill(&mut random, 3_000);
     lone.commit_all("what was taken");
-    lone.checkpoint(); // the tail follows one behind: nothing is released
+    lone.checkpoint(); // The tail is one checkpoint behind, so this releases no space.
     assert_eq!(lone.storage.room().log_bytes, 0);
     assert!(lone.try_checkpoint(), "nobody else would ask: no entry is taken");
     assert!(lone.storage.room().log_bytes > 0);

@@ -1,5 +1,8 @@
-//! Every form of read is compared with an ordered map, while flushes, merges, splits, joins, sweeps and conversions move the
-//! rows. The sizes are tiny, so a few thousand writes reach all of them, and the cache holds only a part of the data.
+//! Compares every kind of read with an ordered map, while flushes, merges, splits, joins, sweeps and
+//! conversions move the rows.
+//!
+//! The sizes are tiny, so a few thousand writes trigger all of these, and the cache holds only part of the
+//! data.
 
 use super::is_thorough;
 use super::reads::{GROUPS, Node, begins};
@@ -15,9 +18,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The loads after which a `try_` read must succeed. A scan's load grows eightfold each time.
+/// The number of loads after which a `try_` read must succeed. A scan's load grows eightfold each time.
 const LOADS_MAX: usize = 8;
-/// The operations between two changes of the share of deletes.
+/// The number of operations after which the share of deletes changes.
 const PHASE_OPERATIONS: u64 = 500;
 
 /// A store, and the maps that its groups must equal.
@@ -26,7 +29,7 @@ struct Subject {
     maps: [BTreeMap<Vec<u8>, Bytes>; 2],
     random: Random,
     keys: u64,
-    /// True if no other thread changes the runs or the cache.
+    /// Whether the test is single-threaded, so that no other thread changes the runs or the cache.
     is_alone: bool,
 }
 
@@ -47,7 +50,8 @@ impl Subject {
         }
     }
 
-    /// Returns a key. Some are prefixes or direct successors of others, and some lie at the borders of the key space.
+    /// Returns a key. Some are prefixes or direct successors of others, and some lie at the borders of the
+    /// key space.
     fn key(&mut self) -> Vec<u8> {
         let number = self.random.below(self.keys);
         let stem = format!("k{:03}", number / 4).into_bytes();
@@ -102,7 +106,8 @@ impl Subject {
             assert!(state.loaded() < load && store.loads_waiting() == 1);
             assert!(store.load_once());
             assert_eq!(state.loaded(), load);
-            // Loads get a new version just before workers do, and cannot help a worker until the publication has ended.
+            // Wait for any publication in progress. Loads see a new version just before the workers do, so
+            // until then they cache the wrong blocks.
             drop(store.engine().writer());
         }
         panic!("the read misses after each load");
@@ -163,7 +168,8 @@ impl Subject {
         assert_eq!(visited, expected.len(), "form {form} ended early");
     }
 
-    /// Does one thing that a worker or the checkpoint thread does. Phases of growth and of deletion alternate.
+    /// Performs one random operation of a worker or the checkpoint thread. Phases of growth and of deletion
+    /// alternate.
     fn operate(&mut self, number: u64) {
         let (at, key) = (self.random.index(2), self.key());
         let deletes = [3, 3, 35][(number / PHASE_OPERATIONS % 3) as usize];
@@ -239,7 +245,8 @@ fn every_read_equals_the_model_between_any_steps_of_the_merge_thread() {
     assert!(loads > 100, "INVALID: {loads} loads");
 }
 
-/// Only a second thread lets a checkpoint add runs to a partition while that partition is merged or swept.
+/// Runs merges on a second thread, because only then can a checkpoint add runs to a partition while it is
+/// being merged or swept.
 #[test]
 fn every_read_equals_the_model_while_another_thread_merges() {
     struct StopOnDrop<'s>(&'s AtomicBool);
@@ -271,7 +278,8 @@ fn every_read_equals_the_model_while_another_thread_merges() {
     }
 }
 
-/// Returns a store with `keys` flushed rows of 500 bytes in its first group, whose cache holds almost nothing.
+/// Returns a store with `keys` flushed rows of 500 bytes in its first group, whose cache holds almost
+/// nothing.
 fn uncached(memtable_bytes: u64, keys: u64) -> Subject {
     let mut subject = Subject::new(0, true);
     subject.node = Node::open_with(Options {
@@ -316,7 +324,7 @@ fn a_worker_reads_the_blocks_that_the_system_has_cached_by_itself() {
             found.count()
         };
         assert_eq!(hits(), 0, "finding the addresses may wait for the disk");
-        // With the bug, a read fails unless it finds its block at the first address.
+        // With this injected bug, a read fails unless its block is at the first address that it tries.
         with_run_bug(RunBug::TrustsAddresses, || subject.get_all());
         // The simulated disk has cached every other page.
         assert!((50..200).contains(&hits()), "{} of 250", hits());

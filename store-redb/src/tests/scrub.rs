@@ -1,5 +1,7 @@
-//! The scrubber: damage of every kind in a running node's file is found within one pass, whatever redb's own check finds
-//! among it; a sound file under load gives no false alarm; one decayed header slot is repaired.
+//! Tests the scrubber.
+//!
+//! It must find every kind of damage in a running node's files within one pass, including all that redb's own
+//! check finds. It must raise no false alarm under load, and must repair a single damaged header slot.
 
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, options, run};
@@ -23,10 +25,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// What a slice reads: little, so that a pass has many.
+/// The size of a scrub slice. It is small, so that a pass has many slices.
 const SLICE_BYTES: u64 = 3 * BLOCK_BYTES;
 
-/// A node that has everything, and runs: a log, cold entries, runs, and rows and chunks of format 2.
+/// Returns a running node with every kind of data: a log, cold entries, runs, and rows and chunks of format
+/// 2.
 fn node() -> (Arc<SimDisk>, World) {
     let disk = Arc::new(SimDisk::new());
     let script = Script {
@@ -53,7 +56,8 @@ fn node() -> (Arc<SimDisk>, World) {
     (disk, world)
 }
 
-/// A whole pass. `Err`: it ended the node.
+/// Runs a whole scrub pass, and returns the kind and the location of everything that it verified. Fails if
+/// the scrubber made the node exit.
 pub(super) fn pass(engine: &Engine) -> Result<Vec<(String, Range<u64>)>, Ended> {
     *lock(&engine.scrub) = Scrub::default();
     run(|| while !engine.scrub_once(SLICE_BYTES).is_last {})?;
@@ -98,7 +102,7 @@ fn a_pass_reads_everything_once_per_slice_and_counts() {
     assert!(stats.scrub_bytes > 0 && stats.scrub_ended > 0, "{stats:?}");
 }
 
-/// redb says how many pages are in use; the walk must have come to each of them.
+/// The scrubber must read every page that redb reports as in use.
 #[test]
 fn no_page_in_use_is_left_out() {
     let (_, world) = node();
@@ -114,7 +118,7 @@ fn no_page_in_use_is_left_out() {
         .sum();
     let stats = engine.writer().begin().unwrap().stats().unwrap();
     let held = stats.allocated_pages();
-    // What a commit replaced is counted until the next one has used it again.
+    // redb still counts the pages that a commit replaced, until the next commit reuses them.
     assert!(
         read <= held && read * 10 >= held * 6,
         "{read} pages of {held} were read"
@@ -155,7 +159,7 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
         }
         let covered = match kind.as_str() {
             "log record" => place.end - place.start,
-            // Most of a page may be unused; a branch with two children takes this much.
+            // Most of a page may be unused. Even a branch page with two children uses this many bytes.
             _ => 56,
         };
         for at in [1, 2, 5, 30, 45, covered / 2, covered - 1] {
@@ -179,7 +183,7 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
     assert!(pass(engine).is_ok(), "nothing is damaged any more");
 }
 
-/// redb's own check is another program: what it finds in the file, the scrubber finds too.
+/// Uses redb's integrity check as an independent oracle: the scrubber must find all damage that it finds.
 #[test]
 fn what_redb_finds_offline_the_scrubber_finds_online() {
     let (disk, world) = node();
@@ -239,7 +243,8 @@ fn one_decayed_header_slot_is_written_again_and_two_end_the_node() {
     assert!(is_found(engine));
 }
 
-/// Another thread scrubs while checkpoints, merges and the log overwrite what it reads, and sweeps punch it.
+/// The scrubber must report no damage while checkpoints, merges, sweeps and the log concurrently overwrite
+/// the data that it reads.
 #[test]
 fn a_sound_file_under_load_gives_no_false_alarm() {
     let checkpoints = if is_thorough() { 5_000 } else { 200 };
@@ -292,7 +297,7 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
     assert!(stats.scrub_passes >= 20, "INVALID: {} passes", stats.scrub_passes);
 }
 
-/// Holds the scrubber's thread before it reads a place, once.
+/// A disk wrapper that blocks the scrubber's thread once, just before it reads a given range.
 #[derive(Debug)]
 struct Gated {
     disk: SimDisk,
@@ -343,8 +348,8 @@ impl Disk for Gated {
     }
 }
 
-/// The scrubber knows what a page or a record must be, and before it reads it, the ring is lapped and redb's pages are used
-/// again, several times.
+/// The scrubber is paused after it has learned the expected checksum of a page or a record. The ring wraps
+/// around and redb reuses its pages several times before the read, which must not be reported as damage.
 #[test]
 fn what_is_overwritten_before_it_is_read_is_no_damage() {
     for place in [BLOCK_BYTES..LOG_AT, LOG_RING_AT..u64::MAX] {
@@ -386,7 +391,8 @@ fn what_is_overwritten_before_it_is_read_is_no_damage() {
     }
 }
 
-/// The thread itself, on a real file: passes come, one after the other, no faster than the rate allows; 0 means none.
+/// On a real file, the scrubber thread runs one pass after another, no faster than its rate. A rate of 0
+/// disables it.
 #[test]
 fn the_thread_scrubs_at_its_rate_until_the_store_stops() {
     for rate in [0, 1 << 20] {
@@ -410,14 +416,15 @@ fn the_thread_scrubs_at_its_rate_until_the_store_stops() {
             std::thread::sleep(Duration::from_millis(5)); // pace: polling, bounded above
         }
         let (read, took) = (opened.store.stats().scrub_bytes, began.elapsed());
-        // A pass's last slice is not waited for.
+        // The scrubber does not pause after the last slice of a pass, so allow for that.
         let most = rate as f64 * (took.as_secs_f64() + 0.1) + 3.0 * 65_536.0;
         assert!(read as f64 <= most, "{read} bytes in {took:?}");
         assert_eq!(passes() > 0, rate > 0);
     }
 }
 
-/// After a change that failed every read is refused. To call that damage would throw a sound replica away.
+/// After a failed write, the store rejects all reads. Reporting that as corruption would make the operator
+/// discard an intact replica.
 #[test]
 fn a_write_that_failed_is_not_called_damage() {
     let (disk, world) = node();
@@ -427,7 +434,7 @@ fn a_write_that_failed_is_not_called_damage() {
     assert_eq!(pass(engine).unwrap_err().reason, ExitReason::WriteFailed);
 }
 
-/// A failed read says nothing about what is stored, so it must not be called damage either.
+/// A failed read does not show that the stored data is damaged, so it must not be reported as corruption.
 #[test]
 fn a_failed_read_is_retried_and_then_ends_the_node_with_code_70() {
     let (disk, world) = node();
@@ -436,7 +443,7 @@ fn a_failed_read_is_retried_and_then_ends_the_node_with_code_70() {
         disk.fail_read(disk.reads());
         run(|| engine.scrub_once(SLICE_BYTES).is_last)
     };
-    // Every slice of a pass fails as often as it may, and then succeeds.
+    // Make every slice of a pass fail the maximum number of times, and then succeed.
     let mut is_last = false;
     while !is_last {
         for _ in 1..SCRUB_READ_ATTEMPTS {

@@ -1,5 +1,7 @@
-//! A disk that fills up. Growth is refused while everything can still be written, and deletes always free space. No write
-//! finds the disk full, unless another program takes the space just after the store has looked.
+//! Tests the store on a disk that fills up.
+//!
+//! The store must reject growth while all accepted writes still fit, and deletes must always free space. No
+//! write may find the disk full, unless another program takes the space just after the store has checked it.
 
 use super::lone::{GROUP, Lone};
 use super::world::{IDENTITY, Random, options, run};
@@ -16,7 +18,7 @@ use std::sync::{Arc, Mutex};
 const PAGE: u64 = 4096;
 const MIB: u64 = 1 << 20;
 
-/// A disk with so many bytes for the file; holes are free.
+/// A simulated disk of limited capacity. Holes in the file take no space.
 #[derive(Debug)]
 struct Small {
     inner: SimDisk,
@@ -48,7 +50,7 @@ impl Small {
         self.pages.lock().unwrap().len() as u64 * PAGE
     }
 
-    /// Takes pages, all or none.
+    /// Allocates all pages of `range`, or none of them if they do not fit.
     fn take(&self, range: Range<u64>) -> io::Result<()> {
         let mut pages = self.pages.lock().unwrap();
         let wanted = range.start / PAGE..range.end.div_ceil(PAGE);
@@ -73,7 +75,7 @@ impl Small {
         });
     }
 
-    /// Writes that found no space.
+    /// Returns the number of writes that failed because the disk was full.
     fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
@@ -219,7 +221,8 @@ fn a_checkpoint_of_deletes_fits_as_long_as_they_are_taken() {
     let (disk, mut lone, _) = short();
     let mut taken = 0_u64;
     while space_of(&lone) != Space::Gone && lone.store.engine().disk_room().1.is_some() {
-        lone.state.delete(GROUP, &taken.to_be_bytes()); // in the memtable: no checkpoint comes in between
+        // The delete stays in the memtable, because no checkpoint runs.
+        lone.state.delete(GROUP, &taken.to_be_bytes());
         taken += 1;
     }
     assert!(taken > 1000, "{taken}");
@@ -234,14 +237,14 @@ fn small_partitions_are_joined_on_a_short_disk() {
     let (disk, mut lone, _) = short();
     work(&mut lone);
     let (engine, before) = (lone.store.engine(), lone.store.run_stats().partitions);
-    // Merges in steps leave such partitions behind.
+    // Create tiny partitions, like those that a merge in several steps leaves behind.
     for key in (0..20).map(|last| Bytes::from(vec![0xfe, last])) {
         let writer = engine.writer();
         let split = writer.publish(|next| next.version.split_at(&engine.runs, &key), |_| {});
         split.unwrap();
     }
     for _ in 0..100 {
-        // Another program takes whatever becomes free.
+        // Simulate another program that takes all space that becomes free.
         disk.resize(disk.used() + engine.needed() - 1);
         lone.store.look_at_space();
         lone.store.tidy_once();
@@ -278,7 +281,8 @@ fn entries_that_do_not_fit_into_the_cold_table_stay_in_the_ring() {
     let disk = Small::new(8 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
     for key in 0..12 {
-        lone.submit(None, None, vec![command(1, lone.last + 1, key, 8_000)]); // never applied, so never truncated
+        // The entry is never applied, so it is never truncated.
+        lone.submit(None, None, vec![command(1, lone.last + 1, key, 8_000)]);
         lone.commit_all("one write");
     }
     lone.checkpoint();
@@ -319,12 +323,12 @@ fn a_checkpoint_that_may_not_fit_waits_and_nothing_is_lost() {
     let disk = Small::new(8 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();
     (0..60).for_each(|key| lone.write(key, 3_000));
-    disk.resize(disk.used() + PAGE); // somebody else took the rest
+    disk.resize(disk.used() + PAGE); // Another program takes the remaining space.
     lone.store.look_at_space();
     lone.store.want_checkpoint();
     assert!(!lone.try_checkpoint(), "{:?}", lone.store.stats());
     assert_eq!(space_of(&lone), Space::Gone);
-    lone.write(60, 0); // what was on its way is written: the ring has its space
+    lone.write(60, 0); // A write in flight still succeeds, because the ring is preallocated.
     assert_eq!(disk.refused(), 0, "nothing was tried in vain");
     let lone = {
         drop(lone);
@@ -354,7 +358,7 @@ fn a_disk_that_fills_up_behind_our_back_ends_the_process_and_the_next_one_only_r
     (0..60).for_each(|key| lone.write(key, 3_000));
     lone.store.want_checkpoint();
     disk.resize(disk.used());
-    disk.stolen.store(8 * MIB, Ordering::Relaxed); // just after each look
+    disk.stolen.store(8 * MIB, Ordering::Relaxed); // Another program takes the space just after each check.
     let ended = run(|| lone.try_checkpoint()).unwrap_err();
     assert_eq!(ended.reason, ExitReason::WriteFailed, "{}", ended.message);
     assert!(disk.refused() > 0);
@@ -390,7 +394,7 @@ fn the_log_has_its_space_from_the_start() {
         lone.submit(None, Some(term), Vec::new());
         while lone.store.commit_once() {}
         if lone.store.stats().ring_used_bytes > 40 << 10 {
-            disk.resize(4 * MIB); // for checkpoints only
+            disk.resize(4 * MIB); // Provide space only while the checkpoints run.
             lone.checkpoint();
             lone.checkpoint();
             disk.resize(disk.used() + PAGE);
@@ -401,7 +405,7 @@ fn the_log_has_its_space_from_the_start() {
     assert_eq!(disk.refused(), 0);
 }
 
-/// A node whose disk is short of space, with these keys.
+/// Returns a node whose disk space is at the level `Short`, with its disk and the keys that it has written.
 fn short() -> (Arc<Small>, Lone, BTreeSet<u64>) {
     let disk = Small::new(4 * MIB);
     let mut lone = Lone::open(disk.clone()).unwrap();

@@ -1,4 +1,5 @@
-//! Real threads on a real file, with a ring far too small for the load: everything goes on, nothing is lost.
+//! Tests the store with real threads, a real file, and a ring that is far too small for the load. It must
+//! keep making progress and lose nothing.
 
 use super::world::{IDENTITY, WORKERS, birth, command, options, replica};
 use crate::{Store, WorkerState, WorkerStorage};
@@ -20,12 +21,12 @@ struct Sink(Mutex<Sender<Completion>>);
 
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
-        // The worker may be done already.
+        // The worker may have exited already, so ignore the error.
         let _ = self.0.lock().unwrap().send(completion);
     }
 }
 
-/// One worker with one group.
+/// A worker with one group.
 struct Worker {
     group: GroupId,
     storage: WorkerStorage,
@@ -47,7 +48,7 @@ impl Worker {
                 .expect("a completion arrives in time");
             self.freeze();
         }
-        // The other worker may still need cuts.
+        // Keep freezing, because the other worker may still need checkpoints.
         while self.take(Duration::from_millis(300)).is_some() {
             self.freeze();
         }
@@ -104,7 +105,8 @@ impl Worker {
     }
 }
 
-/// A group's batch number `number`, if each has so many entries. The first one is born with it.
+/// Returns batch `number` of a group whose batches have `entries` entries each. The first batch also creates
+/// the group.
 fn batch(group: GroupId, number: u64, entries: u64) -> LogBatch {
     let first = (number - 1) * entries + 1;
     let commands = (first..first + entries).map(|index| command(1, index, index % 40, 5000));

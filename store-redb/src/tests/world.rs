@@ -1,4 +1,4 @@
-//! The scripted node and its model, under the name that the tests of this crate know.
+//! Re-exports the scripted node and its model for this crate's tests.
 
 pub(super) use crate::testing::{
     IDENTITY, Model, Random, Sink, WORKERS, World, birth, command, contents, options, replica, run,
