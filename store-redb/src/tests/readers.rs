@@ -165,8 +165,7 @@ impl Worker {
 fn send_snapshots(store: &Store, done: &AtomicBool) {
     while !done.load(Ordering::Relaxed) {
         let Ok(mut snapshot) = store.snapshot(GROUP) else {
-            // pace: no snapshot exists before the first checkpoint
-            std::thread::sleep(Duration::from_millis(3));
+            std::thread::sleep(Duration::from_millis(3)); // pace: a snapshot needs a checkpoint first
             continue;
         };
         while !done.load(Ordering::Relaxed) && snapshot.next_rows(1 << 18).is_ok_and(|rows| !rows.is_empty())
