@@ -1,4 +1,7 @@
-//! The store as the disk of `multiraft::node::Builder`: a directory with the store's two files, and the node's roster in a third.
+//! Adapts the store to the storage interface of `multiraft::node::Builder`.
+//!
+//! The data directory holds the store's files and a `roster` file, in which the node records what it knows
+//! about the other nodes.
 
 use crate::error::OpenError;
 use crate::options::{ClusterId, Identity, Options};
@@ -15,10 +18,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// Its bytes, then their CRC-32, little endian.
+/// The name of the roster file. The file holds the roster's bytes, followed by their CRC-32 in little endian.
 const ROSTER: &str = "roster";
 
-/// A node's data directory. It is made if it is not there.
+/// A node's data directory. Opening it creates the directory if it does not exist.
 #[derive(Clone, Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -26,7 +29,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// With the sizes of [`Options::small`]: a log of 64 MiB, which takes commands of just under 8 MiB.
+    /// Returns the data directory at `path`, with the sizes of [`Options::small`]. Its log has 64 MiB, and
+    /// accepts commands of just under 8 MiB.
     pub fn new(path: impl Into<PathBuf>) -> Directory {
         Directory {
             path: path.into(),
@@ -34,7 +38,8 @@ impl Directory {
         }
     }
 
-    /// With other sizes. [`Options::workers`] is the builder's to say.
+    /// Replaces the store's options. [`Options::workers`] is ignored, because the builder sets the number of
+    /// workers.
     pub fn options(self, options: Options) -> Directory {
         Directory { options, ..self }
     }
@@ -46,28 +51,40 @@ impl Storage for Directory {
     fn open(self, owner: Owner) -> Result<Opened<WorkerStorage>, Cause> {
         let Directory { path, mut options } = self;
         options.workers = owner.workers;
-        make(&path).map_err(|why| format!("cannot make {}: {why}", path.display()))?;
+        make(&path).map_err(|why| format!("cannot create the directory {}: {why}", path.display()))?;
         let identity = Identity {
             cluster: ClusterId(owner.cluster),
             node: owner.node,
         };
         let opened = Store::open_files(&Files::in_directory(&path), identity, options);
-        // The store's own words name options of the product.
+        // Replace the messages that mention options of the Flotilla server, which a user of the library does
+        // not have.
         let opened = opened.map_err(|error| match error {
-            OpenError::Locked(_) => format!("{} is in use by another node", path.display()).into(),
-            OpenError::NoSpace { needed, free } => format!(
-                "the log in {} needs {needed} bytes, {free} are free",
+            OpenError::Locked(_) => format!(
+                "{} is in use by another node: stop that node, or use another directory",
                 path.display()
+            )
+            .into(),
+            OpenError::NoSpace { needed, free } => format!(
+                "cannot create the log in {}: it needs {} MiB of disk space, but only {} MiB are free",
+                path.display(),
+                needed.div_ceil(1 << 20),
+                free >> 20
             )
             .into(),
             error => Cause::from(error),
         })?;
         let (store, roster) = (opened.store, path.join(ROSTER));
-        // Each worker has an equal share of what is free of the ring, and two checkpoints free half of it for certain.
+        // Each worker gets an equal share of the ring's free space, and two checkpoints are only guaranteed
+        // to free half of the ring. A worker's share of that half must hold the largest entry.
         let (ring, largest) = (store.stats().ring_bytes, store.payload_bytes_max() as u64);
         if ring / 2 / (owner.workers as u64) < largest {
             let (workers, mib) = (owner.workers, 32 * owner.workers);
-            return Err(format!("a log of {ring} bytes is too small for {workers} workers: give it {mib} MiB with `Options::with_ring`").into());
+            let message = format!(
+                "a log of {ring} bytes is too small for {workers} workers: increase it to {mib} MiB with \
+                 `Options::with_ring`"
+            );
+            return Err(message.into());
         }
         let of_worker = |worker| {
             (
@@ -87,7 +104,8 @@ impl Storage for Directory {
     }
 }
 
-/// The names of new directories must be as durable as what is in them.
+/// Creates the directory at `path` and any missing parents. Syncs the name of each new directory, because the
+/// files in it are only durable if the name is.
 fn make(path: &Path) -> io::Result<()> {
     let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
@@ -95,9 +113,14 @@ fn make(path: &Path) -> io::Result<()> {
     new.into_iter().try_for_each(sync_name)
 }
 
-/// It is written before any group is born. A node that went on without it would let in a disk that was emptied meanwhile.
+/// Reads and verifies the roster file. The file may be missing only if `is_blank`, which means that the store
+/// has no groups.
+///
+/// The roster is written before the first group is created. A node that ran without its roster would accept a
+/// peer whose disk was wiped in the meantime.
 fn read_roster(path: &Path, is_blank: bool) -> Result<Vec<u8>, Cause> {
-    const ADVICE: &str = "put back that of its last start, or let this node join as a new one. If no other node has lost its disk, an empty file does, too";
+    const ADVICE: &str = "put back the roster file of this node's last start, or let this node join as a \
+         new node. If no other node has lost its disk, an empty file also works";
     let file = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && is_blank => Vec::new(),
         Err(error) => return Err(format!("{error}; {ADVICE}").into()),
@@ -159,8 +182,11 @@ impl Rows for WorkerState {
         WorkerState::delete(self, group, key);
     }
 
-    /// Positions are marked only here, where what the machine holds in memory is among the rows. So a clean stop writes no rows of a
-    /// later position without it, and the next start applies those entries again.
+    /// Marks the applied entries, and freezes the memtable for the checkpoint `cut`.
+    ///
+    /// Entries are marked as applied only here, because only here do the rows include the state that the
+    /// state machine holds in memory. A clean stop therefore never stores the rows of later entries without
+    /// that state. The next start applies those entries again.
     fn freeze(&mut self, cut: CutId, applied: &[(GroupId, EntryId)]) {
         for (group, entry) in applied {
             self.mark_applied(*group, *entry);

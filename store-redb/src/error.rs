@@ -1,18 +1,20 @@
-//! Why a store could not be opened, and why the process had to end afterwards. Messages say what to do.
+//! Defines the errors of opening a store, and the reasons for which an open store exits the process.
 
 use std::io::Write as _;
 use std::path::PathBuf;
 
-/// Ends the process with the reason's exit code; it must never return. The default logs one line to standard
-/// error and exits. Tests panic instead.
+/// A function that exits the process with the exit code of an [`ExitReason`]. It must never return.
+///
+/// The default is [`exit_process`]. Tests use a function that panics instead.
 pub type Fatal = fn(ExitReason, String) -> !;
 
-/// Why the process ends. Nothing is retried and nothing is acknowledged after one of these.
+/// The reason why the store exits the process. After such a failure, the store retries nothing and
+/// acknowledges nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitReason {
-    /// A write, fsync or commit failed: what reached the disk is unknown.
+    /// A write, fsync or commit failed, so the contents of the disk are unknown.
     WriteFailed,
-    /// Bytes read back do not match their checksum.
+    /// Stored data does not match its checksum.
     Corrupt,
     /// The file belongs to another node or cluster.
     Identity,
@@ -21,7 +23,7 @@ pub enum ExitReason {
 }
 
 impl ExitReason {
-    /// The process exit code. Supervisors must not restart on any of them.
+    /// Returns the exit code of the process. A supervisor must not restart the node after any of these codes.
     pub fn code(self) -> i32 {
         match self {
             ExitReason::WriteFailed => 70,
@@ -32,80 +34,88 @@ impl ExitReason {
     }
 }
 
-/// Exit code of a configuration that can not work.
+/// The exit code for an invalid configuration.
 const CONFIGURATION_CODE: i32 = 75;
 
-/// The default [`Fatal`]: one line on standard error, then exit.
+/// Prints `message` to standard error, and exits with the code of `reason`. This is the default [`Fatal`].
 pub fn exit_process(reason: ExitReason, message: String) -> ! {
-    // Where stderr is full, the exit code still tells.
+    // Ignore a failed write. If stderr is full, the exit code still reports the reason.
     let _ = writeln!(std::io::stderr(), "flotilla: {message}");
     std::process::exit(reason.code())
 }
 
-/// Why a store was not opened. Nothing that it holds was changed.
+/// An error from opening a store. The data in the store was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process holds it.
+    /// Another process has locked the file at this path.
     #[error(
-        "{0} is in use by another process; stop that node first, or give this one its own data directory, and storage.log_dir"
+        "{0} is in use by another process; stop that node first, or give this node its own data directory \
+         and storage.log_dir"
     )]
     Locked(PathBuf),
-    /// It belongs to another node.
+    /// The store belongs to another node.
     #[error(
-        "the data directory belongs to node {found}, this is node {expected}; start node {found} here, or give \
-             this node its own data directory"
+        "the data directory belongs to node {found}, but this is node {expected}; start node {found} here, \
+         or give this node its own data directory"
     )]
     OtherNode {
-        /// The node id in the file.
+        /// The node ID in the store's files.
         found: u64,
-        /// The node id asked for.
+        /// The node ID that the caller passed.
         expected: u64,
     },
-    /// It belongs to another cluster.
+    /// The store belongs to another cluster.
     #[error(
-        "the data directory belongs to cluster {found}, this node's certificate names cluster {expected}; use the \
-             certificates of that cluster, or an empty data directory"
+        "the data directory belongs to cluster {found}, but this node's certificate is for cluster \
+         {expected}; use the certificates of cluster {found}, or an empty data directory"
     )]
     OtherCluster {
-        /// The cluster id in the file, in hex.
+        /// The cluster ID in the store's files, in hex.
         found: String,
-        /// The cluster id asked for, in hex.
+        /// The cluster ID that the caller passed, in hex.
         expected: String,
     },
-    /// It was written by a newer version.
-    #[error("the data directory has format {found}, this version reads up to {known}; upgrade this node")]
+    /// The store was written by a newer version, in a format that this version cannot read.
+    #[error(
+        "the data directory has format {found}, but this version only reads formats up to {known}; \
+         upgrade this node"
+    )]
     NewerFormat {
-        /// The format in the file.
+        /// The format number in the store's files.
         found: u32,
-        /// The newest format this version reads.
+        /// The newest format that this version reads.
         known: u32,
     },
-    /// Its contents do not match their checksums, a file is missing, or the two do not belong together.
+    /// The store is damaged. Data does not match its checksum, a file is missing, or the state file and the
+    /// log do not belong together.
     #[error(
-        "the store is damaged: {0}; do not repair it by hand: put back the files that belong there, or move the data \
-             directory away and let the cluster replace this node"
+        "the store is damaged: {0}; do not repair it by hand: restore the correct files, or move the data \
+         directory away and let the cluster replace this node"
     )]
     Corrupt(String),
-    /// The sizes asked for make no sense.
-    #[error("the sizes of the log are not possible: {0}")]
+    /// The number of workers or the sizes of the log in the [`Options`](crate::Options) are invalid.
+    #[error("invalid storage options: {0}")]
     Options(&'static str),
-    /// The disk is too full for the log.
+    /// The disk does not have enough free space for the log.
     #[error(
-        "the log needs {needed} bytes of disk space, {free} are free; free some, or use another disk \
-             (storage.log_dir) or a smaller ring (storage.ring_bytes; one that is converted gets up to twice what it holds)"
+        "cannot create the log: it needs {} MiB of disk space, but only {} MiB are free; free some \
+         space, use another disk (storage.log_dir), or use a smaller log (storage.ring_bytes). A log that \
+         is converted from an older format may need up to twice the size of its contents",
+        .needed.div_ceil(1 << 20),
+        .free.div_euclid(1 << 20)
     )]
     NoSpace {
-        /// Bytes of a new log.
+        /// The disk space that a new log needs, in bytes.
         needed: u64,
-        /// Bytes free.
+        /// The free disk space, in bytes.
         free: u64,
     },
-    /// The operating system refused.
-    #[error("{action}: {source}")]
+    /// An I/O operation failed.
+    #[error("cannot {action}: {source}")]
     Io {
-        /// What was attempted.
+        /// The operation that failed, such as "open the state file".
         action: String,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
 }
@@ -133,12 +143,13 @@ impl OpenError {
         let OpenError::Io { action, .. } = self else {
             return None;
         };
-        // The variant is exhaustive and cannot get a field, so every action names the log or ends with its path.
+        // The variant is exhaustive, so it cannot get a field for the file. Instead, every action on the log
+        // contains "the log" or ends with the log's path.
         let is_log = action.ends_with("log") || action.ends_with("log.new") || action.contains("the log");
         Some(if is_log { StoreFile::Log } else { StoreFile::State })
     }
 
-    /// The process exit code for a node that cannot start because of this.
+    /// Returns the exit code for a node that cannot start because of this error.
     pub fn code(&self) -> i32 {
         match self {
             OpenError::Locked(_) | OpenError::OtherNode { .. } | OpenError::OtherCluster { .. } => {
@@ -152,16 +163,20 @@ impl OpenError {
     }
 }
 
-/// Why no record was added. The log is as it was.
+/// An error from adding a record to the log of a stopped store. The log was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum AmendError {
-    /// The file does not open for writing.
+    /// The store cannot be opened for writing.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// All of it must fit into one record, which is at most 16 MiB long, and no longer than an eighth of the log's ring.
-    #[error("the changes are longer than one record of the log")]
+    /// The changes do not fit into one log record. A record is limited to 16 MiB, and to an eighth of the
+    /// log's ring.
+    #[error(
+        "the changes do not fit into one log record, which is limited to 16 MiB and to an eighth of the log"
+    )]
     TooLong,
-    /// The ring holds too much that no checkpoint has.
+    /// The log has no space for the record, because it holds too many records that no checkpoint has
+    /// released.
     #[error("the log is full: start this node, and stop it after its next two checkpoints")]
     Full,
 }

@@ -1,8 +1,11 @@
-//! The decoders of this crate as functions of bytes. Each says whether it took the bytes for what they should be,
-//! and panics when a promise is broken. For fuzzers, and for the tests that replay what they found.
+//! Exposes the decoders of this crate to fuzzers, and to the tests that replay the inputs that fuzzers found.
 //!
-//! Almost everything stored has a checksum, which random bytes never match; so each decoder also gets its bytes with
-//! the right checksum put in: what a bug of an older version could have written.
+//! Each function decodes arbitrary bytes, and returns `true` if they are well-formed. It panics only if it
+//! finds a bug in the decoder.
+//!
+//! Almost all stored data has a checksum, which random bytes never match. Each function therefore also
+//! decodes its input with the correct checksum added. This simulates data that a bug in an older version
+//! could have written.
 
 use crate::database::tables::{seal, unseal};
 use crate::format::codec::{put_bytes, put_entry, put_membership, read_entry, seal_entry};
@@ -25,7 +28,7 @@ use std::sync::Arc;
 
 pub use crate::runs::fuzzing::{runs, runs_seeds};
 
-/// Starts the checksums of records here.
+/// The salt for the checksums of all records in this module.
 const SALT: u64 = 7;
 const GROUP: GroupId = GroupId(300);
 const INDEX: Index = Index(401);
@@ -34,7 +37,8 @@ const SLOT: Slot = Slot {
     counter: 9,
 };
 
-/// A record of the ring: its header with and without a matching checksum, its payload, the entries in it.
+/// Decodes `data` as a record header, with and without a correct checksum, and as a record payload with its
+/// entries. Returns `true` if it is a well-formed payload.
 pub fn record(data: &[u8]) -> bool {
     let _ = RecordHeader::decode(data, SALT);
     let mut header = data.to_vec();
@@ -59,7 +63,7 @@ pub fn record(data: &[u8]) -> bool {
     true
 }
 
-/// A stored entry.
+/// Decodes `data` as a stored log entry. Returns `true` if it is well-formed once a checksum is added.
 pub fn entry(data: &[u8]) -> bool {
     let _ = read_entry(GROUP, INDEX, data);
     let mut sealed = [&[0; 4], data].concat();
@@ -70,11 +74,11 @@ pub fn entry(data: &[u8]) -> bool {
     let mut again = Vec::new();
     put_entry(&mut again, GROUP, &entry);
     let again = read_entry(GROUP, INDEX, &again);
-    assert_eq!(again, Ok(entry), "what is read can be written and read again");
+    assert_eq!(again, Ok(entry), "a decoded entry survives a round trip");
     true
 }
 
-/// A slot of the log's header.
+/// Decodes `data` as a slot of the log's header. Returns `true` if it is valid once a checksum is added.
 pub fn header(data: &[u8]) -> bool {
     let _ = HeaderSlot::decode(data);
     let mut block = data.to_vec();
@@ -86,12 +90,12 @@ pub fn header(data: &[u8]) -> bool {
     let again = HeaderSlot::decode(&header.encode());
     assert!(
         matches!(&again, HeaderSlot::Valid(again) if *again == header),
-        "what is read can be written and read again: {header:?}, {again:?}"
+        "a decoded header survives a round trip: {header:?}, {again:?}"
     );
     true
 }
 
-/// The row in which the state file says whose it is.
+/// Decodes `data` as the identity row of the state file. Returns `true` if it is well-formed.
 pub fn identity(data: &[u8]) -> bool {
     let Ok(Ok(remembered)) = IdentityRow::decode(data) else {
         return false;
@@ -100,17 +104,18 @@ pub fn identity(data: &[u8]) -> bool {
     assert_eq!(
         again,
         Ok(Ok(remembered)),
-        "what is read can be written and read again"
+        "a decoded identity row survives a round trip"
     );
     true
 }
 
-/// A group's row.
+/// Decodes `data` as a row of the table `groups`. Returns `true` if it is well-formed.
 pub fn group_row(data: &[u8]) -> bool {
     Row::decode(data).is_ok()
 }
 
-/// A row of data: as it is, and sealed.
+/// Decodes `data` as a row of the table `data` of format 2. Returns `true` if it is well-formed once a
+/// checksum is added.
 pub fn data_row(data: &[u8]) -> bool {
     let key = b"key";
     if let Ok(value) = unseal(key, data) {
@@ -136,7 +141,7 @@ fn entries() -> Vec<Entry> {
         .collect()
 }
 
-/// The payload of a record with these operations.
+/// Returns the payload of a record that holds `events`, followed by `writes`.
 fn payload(events: Vec<Event>, writes: &[&GroupWrite]) -> Vec<u8> {
     let mut record = Record::default();
     record.start();
@@ -148,7 +153,7 @@ fn payload(events: Vec<Event>, writes: &[&GroupWrite]) -> Vec<u8> {
     record.bytes[HEADER_BYTES..].to_vec()
 }
 
-/// Payloads of records: a birth, a write, both.
+/// Returns seed inputs for [`record`]. Together they contain every kind of op.
 pub fn record_seeds() -> Vec<Vec<u8>> {
     let places = Arc::new(Places::whole(SLOT));
     let hard_state = HardState {
@@ -215,7 +220,7 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Entries without their checksum.
+/// Returns seed inputs for [`entry`]: one entry of each kind, without its checksum.
 pub fn entry_seeds() -> Vec<Vec<u8>> {
     let seed = |entry: Entry| {
         let mut out = Vec::new();
@@ -232,7 +237,7 @@ fn owner() -> Identity {
     }
 }
 
-/// The part of a header that is not zero.
+/// Returns a seed input for [`header`]: the first 256 bytes of a header slot, whose remaining bytes are zero.
 pub fn header_seeds() -> Vec<Vec<u8>> {
     let header = Header {
         version: 3,
@@ -252,7 +257,7 @@ pub fn header_seeds() -> Vec<Vec<u8>> {
     vec![header.encode()[..256].to_vec()]
 }
 
-/// Identity rows.
+/// Returns a seed input for [`identity`].
 pub fn identity_seeds() -> Vec<Vec<u8>> {
     let remembered = IdentityRow {
         identity: owner(),
@@ -270,9 +275,10 @@ pub fn identity_seeds() -> Vec<Vec<u8>> {
     vec![remembered.encode()]
 }
 
-/// Rows of groups.
+/// Returns a seed input for [`group_row`].
 pub fn group_row_seeds() -> Vec<Vec<u8>> {
-    // replica, the op it began with, places, term, no vote, commit, applied, truncated; two memberships, a descriptor
+    // The fields are the replica ID, the op that began the log, the places, the term, no vote, the commit
+    // index, the applied entry, the truncated entry, two memberships and a descriptor.
     let mut row = vec![1, 200, 1, 2];
     Places::whole(SLOT).put(&mut row);
     row.extend_from_slice(&[7, 0, 100, 6, 99, 5, 98]);
@@ -282,7 +288,8 @@ pub fn group_row_seeds() -> Vec<Vec<u8>> {
     vec![row]
 }
 
-/// Rows of data without their checksum: a value as it is, and one in chunks.
+/// Returns seed inputs for [`data_row`], without checksums: an inline value, and a value that is stored in
+/// chunks.
 pub fn data_row_seeds() -> Vec<Vec<u8>> {
     vec![b"\x00value".to_vec(), vec![1, 200, 50, 2]]
 }

@@ -1,8 +1,15 @@
-//! The store: durable log and state of all groups of a node in two files, a redb database and a ring for the log, one fsync
-//! per batch. It never interprets an entry's payload, knows no sockets, and decides nothing about consensus. Layout, invariants
-//! and assumptions about the medium: `DESIGN.md` beside this crate's manifest.
+//! Durable storage for the logs and the applied state of all Raft groups on a node.
 //!
-//! [`Directory`] is all that `multiraft::node::Builder` needs of it.
+//! A store consists of two files. The *log* is a ring buffer that all groups share, so a batch of writes from
+//! any number of groups costs one fsync. The *state file* is a redb database that holds the applied state.
+//! Entries are applied to memtables, which a checkpoint periodically flushes to the state file. The
+//! checkpoint then frees old records of the log.
+//!
+//! The store never interprets the payload of an entry, does not use the network, and makes no consensus
+//! decisions. `DESIGN.md`, next to this crate's manifest, describes the file formats, the invariants and the
+//! assumptions about the disk.
+//!
+//! To use the store with `multiraft::node::Builder`, you only need [`Directory`].
 //!
 //! # Source layout
 //!

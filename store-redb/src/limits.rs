@@ -1,87 +1,99 @@
-//! Every limit of this crate, and the relations between them, checked at compile time.
+//! Defines the limits, sizes and timeouts of this crate, and checks the relations between them at compile
+//! time.
 
 use std::time::Duration;
 
-/// Alignment and padding of records: the unit in which the disk is written.
+/// The unit in which the log is written. Records are aligned and padded to this size.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 
-/// Where the ring begins in the log file: behind the two slots of the header.
+/// The offset of the ring in the log file. The ring follows the two header slots.
 pub(crate) const RING_AT: u64 = 2 * BLOCK_BYTES;
 
-/// A redb file that holds nothing but an identity row is no longer than this.
+/// The maximum length of a redb file that holds only an identity row.
 pub(crate) const NEW_STATE_BYTES_MAX: u64 = 4 << 20;
 
-/// A checkpoint of at most so many rows and bytes takes a moment: a stop in a hurry begins no other.
+/// The maximum number of rows in a checkpoint that `Store::close_soon` still starts. `BRIEF_BYTES` limits its
+/// size in the same way.
 pub(crate) const BRIEF_ROWS: u64 = 4096;
 pub(crate) const BRIEF_BYTES: u64 = 4 << 20;
 
-/// So long such a stop waits for what the checkpoint's thread is doing, and so often it looks.
+/// The time for which `Store::close_soon` waits for the checkpoint and merge threads to exit. It polls them
+/// at intervals of `GRACE_LOOK`.
 pub(crate) const GRACE: Duration = Duration::from_millis(250);
 pub(crate) const GRACE_LOOK: Duration = Duration::from_millis(2);
 
-/// The largest ring.
+/// The maximum size of the log's ring.
 pub(crate) const RING_BYTES_MAX: u64 = 1 << 38;
 
-/// The smallest ring; only tests use rings this small.
+/// The minimum size of the log's ring. Only tests use rings this small.
 pub(crate) const RING_BYTES_MIN: u64 = 64 * BLOCK_BYTES;
 
-/// A ring is prepared in this many segments, unless that makes them too large or too small.
+/// The number of segments into which the ring is divided, unless that makes them too large or too small. The
+/// ring is filled with zeros one segment at a time.
 pub(crate) const SEGMENTS: u64 = 16;
 
-/// Segments smaller than this cost a sync each for nothing.
+/// The minimum size of a ring segment. Each segment costs a sync, which is not worthwhile for a smaller one.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
-/// A record is sealed when it has grown past this: larger commits gain nothing and delay those that wait.
+/// The size at which a log record stops accepting further batches. A larger record gains no throughput, and
+/// delays the batches that wait for it.
 pub(crate) const RECORD_BYTES_SOFT: usize = 1 << 20;
 
-/// The largest record, padding included; in small rings an eighth of the ring.
+/// The maximum size of a log record, including padding. In a small ring, the limit is an eighth of the ring.
 pub(crate) const RECORD_BYTES_MAX: u64 = 16 << 20;
 
-/// Larger records are written through the page cache: the buffer that direct writes copy them into stays small.
+/// The maximum size of a direct write. Larger records are written through the page cache, so that the aligned
+/// buffers for direct writes stay small.
 pub(crate) const DIRECT_BYTES_MAX: usize = 2 << 20;
 
-/// Buffers kept for direct writes: the log's, and a header's beside it.
+/// The number of buffers that are kept for direct writes: one for a log record, and one for a concurrent
+/// write of the header.
 pub(crate) const DIRECT_BUFFERS_KEPT: usize = 2;
 
-/// The ring of a store that is only opened to add a record, if it gets a new log: the longest one fits.
+/// The ring size for a new log that is created when a store is opened only to add a record. A ring of this
+/// size accepts the largest record.
 pub(crate) const AMEND_RING_BYTES: u64 = 8 * RECORD_BYTES_MAX;
 
-/// Entries must be shorter than this, encoded: their length has 24 bits in the index.
+/// The maximum size of an encoded entry. The log index stores an entry's length in 24 bits.
 pub(crate) const ENTRY_BYTES_MAX: usize = (1 << 24) - 1;
 
-/// A fetch answers with at most this many entries, whatever its byte limit.
+/// The maximum number of entries that one fetch returns, regardless of its byte limit.
 pub(crate) const FETCH_ENTRIES_MAX: usize = 4096;
-/// Rows are not read ahead while this many loads wait.
+/// The number of queued background reads at which the store stops prefetching rows.
 pub(crate) const READS_AHEAD_MAX: usize = 64;
 
-/// How far behind a bad record recovery looks for a newer one, which would prove that the bad one is not the torn
-/// tail.
+/// The distance past an invalid record within which recovery searches for a newer valid one. Such a record
+/// proves that the invalid one is damaged, and is not a torn last write.
 pub(crate) const LOOKAHEAD_BYTES: u64 = 4 * RECORD_BYTES_MAX;
 
-/// Zeros are written this many bytes at a time when the ring grows; each piece is durable before the next.
+/// The size of each write that fills a new ring segment with zeros. Each write is durable before the next one
+/// starts.
 pub(crate) const FILL_BYTES: usize = 256 << 10;
 
-/// So many bytes of redb's pages, which lie in no order, go to the medium at a time: the log's next write stands behind one such
-/// window, not behind a checkpoint.
+/// The number of bytes of redb pages that are written between two flushes to the disk. The pages are
+/// scattered over the file, so flushing them is slow. With this limit, the next log write waits for one such
+/// window instead of a whole checkpoint.
 pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
-/// A disk hangs when a write of the log, or a read, takes this long. A cloud volume may stand still for tens of seconds and
-/// go on, and a controller that stopped answering is reset after 30 s.
+/// The default time after which a log write or a read counts as hung. A cloud volume may stall for tens of
+/// seconds and then recover, and an unresponsive controller is reset after 30 s.
 pub(crate) const HANG_TIME: Duration = Duration::from_secs(60);
 
-/// The watch over the disk divides that time into so many steps, and is late by one of them at most.
+/// The number of steps into which the disk watchdog divides the hang time. It detects a hang at most one step
+/// late.
 pub(crate) const HANG_STEPS: u64 = 20;
 
-/// Calls that may have a whole checkpoint to write get so many times as long.
+/// The factor by which the hang time is extended for calls that may have to write a whole checkpoint.
 pub(crate) const LONG_CALL_FACTOR: u64 = 10;
 
-/// The largest cache of redb. Half of it holds changed pages, which must be several batches.
+/// The maximum size of redb's cache. Half of the cache holds dirty pages, and that half must be large enough
+/// for several batches.
 pub(crate) const REDB_CACHE_BYTES: usize = 32 << 20;
 
-/// The number of threads that read for workers.
+/// The number of threads that read stored rows in the background for the workers.
 pub(crate) const LOAD_THREADS: usize = 32;
 
-/// The load for a scan reads at least this many bytes of rows.
+/// The minimum number of bytes of rows that a background read loads for a scan.
 pub(crate) const LOAD_BYTES_MIN: u64 = 64 << 10;
 
 /// A scan that passes this many tombstones and hidden rows requests a merge.
@@ -90,121 +102,136 @@ pub(crate) const LITTER_ROWS: u64 = 4096;
 /// One transaction deletes about this many bytes of objects.
 pub(crate) const DELETED_BYTES_MAX: u64 = 16 << 20;
 
-/// The store counts as idle after this time without a checkpoint, and then merges away smaller amounts of garbage.
+/// The store counts as idle after this time without a checkpoint, and then merges away smaller amounts of
+/// garbage.
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// Tombstones stay in the memtables for at most this long, because their rows take disk space until they are flushed.
+/// Tombstones stay in the memtables for at most this long, because their rows take disk space until they are
+/// flushed.
 pub(crate) const DELETES_FLUSH_AFTER: Duration = Duration::from_secs(60);
 
 /// After a snapshot did not fit on the disk, no other one is accepted for this long.
 pub(crate) const STAGING_PAUSE: Duration = Duration::from_secs(5);
 
-/// While disk space is short, a group whose snapshot did not fit gets no other one for this long. Other groups get their turns meanwhile.
+/// While disk space is short, a group whose snapshot did not fit is refused another snapshot for this long.
+/// This lets other groups receive theirs.
 pub(crate) const GROUP_STAGING_PAUSE: Duration = Duration::from_secs(30);
 
-/// Keys up to this many bytes lie in the memtable's own nodes.
+/// The maximum length of a key that is stored inline in the memtable's tree nodes.
 pub(crate) const KEY_BYTES_INLINE: usize = 32;
 
-/// So many removed keys in a row, and more, are worth remembering as a gap: about what it costs to begin a scan behind it.
-/// Tests meet gaps with a few keys.
+/// The minimum number of consecutive deleted keys that are remembered as a gap for scans to skip. Passing
+/// this many keys costs about as much as restarting the scan after them. The value is small in tests, so that
+/// a few keys form a gap.
 pub(crate) const GAP_KEYS_MIN: usize = if cfg!(test) { 2 } else { 32 };
 
-/// Gaps remembered in one slot. More of them are walked over.
+/// The maximum number of gaps (ranges of deleted keys) that are remembered for one slot. Scans walk over the
+/// keys of any other gaps.
 pub(crate) const GAPS_MAX: usize = 1024;
 
-/// What a memtable entry costs beyond its key and value, in bytes; roughly.
+/// The approximate memory that a memtable entry takes in addition to its key and value, in bytes.
 pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 64;
 
-/// New proposals are refused when the memtables hold this many times their limit. Writes slow down from one less on.
+/// New proposals are rejected when the memtables hold this many times their configured size. Writes are
+/// throttled from one multiple less.
 pub(crate) const MEMTABLE_FULL_FACTOR: u64 = 3;
 
-/// Writes slow down when a partition has this many runs, and are refused at twice as many.
+/// Writes are throttled when a partition has this many runs, and are rejected at twice as many.
 pub(crate) const THROTTLED_RUNS: usize = 16;
 
-/// The rate of the log in bytes per second when the pressure is halfway between none and refusal.
+/// The write rate of the log, in bytes per second, when backpressure is halfway between no throttling and
+/// rejecting all writes.
 pub(crate) const THROTTLED_RATE: f64 = 100e6;
 
-/// The longest pause of the log under pressure. It is well below an election timeout.
+/// The longest time for which backpressure pauses the log. It is well below an election timeout.
 pub(crate) const THROTTLE_PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Emptied record buffers kept for reuse; larger ones are given back.
+/// The maximum number of empty record buffers that are kept for reuse. Oversized buffers are always freed.
 pub(crate) const SPARE_BUFFERS_MAX: usize = 4;
 
-/// Refused part of the ring: one `RESERVE_SHARE`th is kept for hard states and the like.
+/// One part in this many of the ring is reserved for hard states and other writes that cannot be rejected.
 pub(crate) const RESERVE_SHARE: u64 = 8;
 
-/// A checkpoint starts when a `CUT_SHARE`th of the ring was written since the last one. Two such intervals are live
-/// at any time (see `engine/checkpoint.rs`), so this leaves half of the ring for what arrives while a checkpoint runs.
+/// A checkpoint starts when one part in this many of the ring has been written since the last one. Two such
+/// intervals are live at any time (see `engine/checkpoint.rs`), which leaves half of the ring for records
+/// that arrive during a checkpoint.
 pub(crate) const CUT_SHARE: u64 = 4;
 
-/// Snapshots that may be staged at the same time.
+/// The maximum number of incoming snapshots that are staged at the same time.
 pub(crate) const STAGINGS_MAX: usize = 16;
 
-/// Bytes of staged rows that may wait for redb, of all snapshots together; one more piece is always taken.
+/// The maximum size of the rows of all incoming snapshots that wait to be written to redb. The last accepted
+/// piece may exceed it.
 pub(crate) const STAGED_BYTES_MAX: usize = 8 << 20;
 
-/// Rows of a snapshot on its way in are handed on once they have this many bytes.
+/// The size at which the buffered rows of an incoming snapshot are queued for writing.
 pub(crate) const OFFERED_BYTES: usize = 1 << 20;
 
-/// Most bytes of one row of a snapshot: both ends hold a row whole.
+/// The maximum size of one row in a snapshot stream. The sender and the receiver both hold a whole row in
+/// memory.
 pub(crate) const STREAMED_ROW_BYTES_MAX: usize = 64 << 20;
 
 /// The default of `Options::slice_rows`, which has no effect.
 pub(crate) const DELETED_ROWS_MAX: usize = 4096;
 
-/// Snapshots that may be read at the same time. Each keeps its extents from being deleted.
+/// The maximum number of outgoing snapshots that are read at the same time. Each keeps its extents from being
+/// deleted.
 pub(crate) const SNAPSHOTS_MAX: usize = 8;
 
-/// How long one snapshot may be read by default, in seconds.
+/// The default time limit for reading one outgoing snapshot, in seconds.
 pub(crate) const SNAPSHOT_SECONDS: u64 = 300;
-/// While disk space is short, checkpoints start at a `SHORT_SHARE`th of the memtables' limit.
+/// While disk space is short, a checkpoint starts when the memtables reach one part in this many of their
+/// configured size.
 pub(crate) const SHORT_SHARE: u64 = 8;
 
-/// redb's page.
+/// The size of redb's smallest page.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 
-/// What every checkpoint may need besides: rows, the roots of the tables, redb's own tables.
+/// The disk space that any checkpoint may need in addition to its data, for group rows, the roots of the
+/// tables and redb's system tables.
 pub(crate) const NEED_BYTES_FIXED: u64 = 1 << 20;
 
-/// The smallest margin between two levels of disk space. It exceeds what the pages of one commit take.
+/// The smallest margin between two levels of free disk space. It exceeds the size of the pages of one commit.
 pub(crate) const MARGIN_BYTES_MIN: u64 = 256 << 10;
 
-/// How often the disk is asked for its free space.
+/// The interval at which the store queries the free disk space.
 pub(crate) const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Near the limit of disk space, the entries that are not applied yet are counted again after this many new bytes.
+/// When the disk is nearly full, the store recounts the size of the unapplied entries after this many bytes
+/// were appended.
 pub(crate) const RECOUNT_BYTES: u64 = 256 << 10;
 
 const _: () = assert!(
     DIRECT_BYTES_MAX > RECORD_BYTES_SOFT,
     "sealed records are written directly"
 );
-/// What the scrubber reads by default, in bytes per second, and how often it begins a pass: 1 GB takes four minutes, and
-/// 300 GB a day.
+/// The default read rate of the scrubber, in bytes per second. At this rate, 1 GB takes four minutes and 300
+/// GB takes a day.
 pub(crate) const SCRUB_RATE: u64 = 4 << 20;
 
-/// From one pass of the scrubber to the next, by default.
+/// The default interval between the starts of two scrubber passes.
 pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The scrubber's first pass begins so long after the start, which has enough to do.
+/// The delay before the scrubber's first pass, which keeps it from competing with the node's startup.
 pub(crate) const SCRUB_DELAY: Duration = Duration::from_secs(60);
 
-/// The scrubber reads so many slices a second, unless that makes them too large or too small.
+/// The number of slices that the scrubber reads per second, unless that makes them too large or too small.
 pub(crate) const SCRUB_SLICES: u64 = 8;
 
-/// A slice reads at least so many bytes: each begins at the root again.
+/// The minimum size of a scrubber slice. Smaller slices would be inefficient, because each starts again at
+/// the root page.
 pub(crate) const SCRUB_BYTES_MIN: u64 = 64 << 10;
 
-/// A slice reads at most so many bytes, and then the page or the record it is at.
+/// The maximum size of a scrubber slice. The slice may exceed it to finish its current page or record.
 pub(crate) const SCRUB_BYTES_MAX: u64 = 1 << 20;
 
-/// The process ends after this many slices in a row in which a read failed.
+/// The process exits after this many consecutive scrubber slices with a failed read.
 pub(crate) const SCRUB_READ_ATTEMPTS: u32 = 5;
 
-/// The scrubber pauses this much longer after each such slice.
+/// The amount by which the scrubber's pause grows after each consecutive slice with a failed read.
 pub(crate) const SCRUB_READ_PAUSE: Duration = Duration::from_secs(1);
 
-/// Other threads go first: what is added to the scrubber's niceness.
+/// The amount that is added to the niceness of the scrubber thread, so that other threads take priority.
 pub(crate) const SCRUB_NICE: i32 = 10;
 
 const _: () = assert!(SCRUB_BYTES_MIN >= 16 * PAGE_BYTES && SCRUB_BYTES_MIN < SCRUB_BYTES_MAX);
@@ -232,13 +259,15 @@ const _: () = assert!(
     "two intervals and the records that arrive during a checkpoint"
 );
 
-/// Where the two slots of the log's header lie. The state is shorter than this.
+/// The offset of the log's two header slots when the state and the log share one disk. The state must be
+/// shorter than this.
 pub(crate) const LOG_AT: u64 = 1 << 40;
 
-/// Where the log's ring begins.
+/// The offset of the log's ring when the state and the log share one disk.
 pub(crate) const LOG_RING_AT: u64 = LOG_AT + (1 << 20);
 
-/// Where the log's room ends.
+/// The end of the log's area when the state and the log share one disk. The length of that disk is this
+/// offset plus the length of the state.
 pub(crate) const MARKER_AT: u64 = LOG_AT + (1 << 39);
 
 const _: () = assert!(LOG_AT + RING_AT <= LOG_RING_AT && LOG_RING_AT + RING_BYTES_MAX <= MARKER_AT);

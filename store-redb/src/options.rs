@@ -1,4 +1,4 @@
-//! What the caller decides about a store: whose it is, how large its parts are, who hears about commits.
+//! Defines the settings of a store: its identity, its sizes and its callbacks.
 
 use crate::error::{Fatal, exit_process};
 use crate::limits::{
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// The id minted into the cluster's CA.
+/// The ID of a cluster, which is embedded in the cluster's CA certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -22,105 +22,121 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// Whose store this must be.
+/// The cluster and the node to which a store belongs. Opening a store with another identity fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// The ID of the cluster.
     pub cluster: ClusterId,
-    /// The node.
+    /// The ID of the node.
     pub node: NodeId,
 }
 
-/// What one group commit did.
+/// Statistics about one group commit, which writes one record to the log.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitSample {
-    /// Duration of the durable write.
+    /// The duration of the durable write.
     pub sync: Duration,
-    /// Worker batches folded into the record.
+    /// The number of worker batches in the record.
     pub batches: usize,
-    /// Entries in the record.
+    /// The number of entries in the record.
     pub entries: usize,
-    /// Births, installs and tombstones in it.
+    /// The number of lifecycle events in the record: replica creations, snapshot installs and tombstones.
     pub fates: usize,
-    /// Bytes written, padding included.
+    /// The size of the record in bytes, including padding.
     pub bytes: usize,
 }
 
-/// Hears about every group commit, on the committer's thread. Must not block.
+/// A callback that runs on the log thread after every group commit. It must not block.
 pub type CommitTap = Arc<dyn Fn(CommitSample) + Send + Sync>;
 
-/// Hears when disk space becomes short, is gone, or is there again; on one of the store's threads. Must not block.
+/// A callback that runs on one of the store's threads when disk space becomes short, runs out or recovers. It
+/// must not block.
 pub type SpaceTap = Arc<dyn Fn(Space) + Send + Sync>;
 
-/// What the scrubber tells.
+/// An event that the scrubber reports. The scrubber verifies the checksums of all stored data in the
+/// background.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scrubbed {
-    /// A pass ended: everything stored was read, and is what was written.
+    /// The scrubber completed a pass over all stored data, which matched its checksums.
     Pass {
-        /// Bytes read.
+        /// The number of bytes that the pass read.
         bytes: u64,
-        /// From its beginning to its end.
+        /// The duration of the pass.
         took: Duration,
     },
-    /// A slot of the header had decayed, and was written again: the other one said the same.
+    /// One of the log's two header slots was damaged. The scrubber rewrote it, because the other slot was
+    /// intact.
     Repaired,
 }
 
-/// Hears from the scrubber, on its thread. Damage that can not be repaired ends the process instead.
+/// A callback that runs on the scrubber thread for each [`Scrubbed`] event. Damage that cannot be repaired is
+/// not reported here, because it exits the process.
 pub type ScrubTap = Arc<dyn Fn(Scrubbed) + Send + Sync>;
 
-/// Where a new file's random bytes come from.
+/// A function that returns the random bytes for a new store.
 pub type Entropy = fn() -> io::Result<[u8; 24]>;
 
-/// The system's generator.
+/// Returns 24 random bytes from the operating system.
+///
+/// # Errors
+///
+/// Returns an error if `/dev/urandom` cannot be read.
 pub fn system_entropy() -> io::Result<[u8; 24]> {
     let mut random = [0; 24];
     File::open("/dev/urandom")?.read_exact(&mut random)?;
     Ok(random)
 }
 
-/// How a store is used. A ring of another size than the log has is made by the first start that finds it half free, and has the disk space.
+/// The configuration of a store.
 #[derive(Clone)]
 pub struct Options {
-    /// Workers. Group g belongs to worker `g % workers`; the child of a split belongs to its parent's until a start finds a checkpoint of it.
+    /// The number of workers.
+    ///
+    /// Group `g` belongs to worker `g % workers`. The child of a split belongs to its parent's worker until
+    /// the store is reopened with a checkpoint that includes the child.
     pub workers: usize,
     #[deprecated(note = "has no effect: the log's thread writes the log")]
     #[expect(missing_docs)]
     pub workers_write: bool,
-    /// Bytes of the log ring; a multiple of `segment_bytes`.
+    /// The size of the log's ring, in bytes. It must be a multiple of `segment_bytes`.
+    ///
+    /// If the existing log has another size, it is resized at the first start at which its records fill at
+    /// most half of the new size and the disk has enough free space.
     pub ring_bytes: u64,
-    /// Bytes zero-filled at a time before the ring grows into them.
+    /// The size of a ring segment, in bytes. The store fills each segment with zeros before the ring first
+    /// uses it.
     pub segment_bytes: u64,
-    /// Applied bytes in memory that start a checkpoint.
+    /// The total size of the memtables, in bytes, at which a checkpoint starts.
     pub memtable_bytes: u64,
-    /// The cache of stored rows, in bytes. Filters and indexes count against it. redb gets as much again, but at most 32 MiB.
+    /// The size of the cache for stored rows, in bytes. Filters and indexes count against it. redb gets a
+    /// separate cache of the same size, but at most 32 MiB.
     pub cache_bytes: usize,
-    /// A snapshot that is read for longer is aborted, because it keeps replaced rows on the disk. Must exceed the
-    /// time that the largest group takes at the rate at which snapshots are sent.
+    /// The time limit for reading an outgoing snapshot. A snapshot that takes longer is aborted, because it
+    /// keeps replaced rows on the disk. The limit must exceed the time that sending the largest group takes.
     pub snapshot_time: Duration,
-    /// Bytes per second that the scrubber reads at most; 0: there is none.
+    /// The maximum read rate of the scrubber, in bytes per second. 0 disables the scrubber.
     pub scrub_rate: u64,
-    /// From the beginning of one of its passes to the next.
+    /// The interval between the starts of two scrubber passes.
     pub scrub_interval: Duration,
     /// Has no effect. Rows that no group maps any more are removed in one step.
     pub slice_rows: usize,
-    /// The process ends when the disk does not return from a write of the log, or from a read, for so long; other calls may
-    /// have a whole checkpoint to write, and get ten times as long.
+    /// The time after which a log write or a read counts as hung, which exits the process. Other calls get
+    /// ten times as long, because they may have to write a whole checkpoint.
     pub hang_time: Duration,
-    /// 24 random bytes for a new file: its uuid, and the salt of its checksums.
+    /// The source of the 24 random bytes from which a new store takes its UUID and the salt of its checksums.
     pub entropy: Entropy,
-    /// Ends the process after a failed write or a failed checksum.
+    /// The function that exits the process after a failed write or a checksum mismatch.
     pub fatal: Fatal,
-    /// Hears about every group commit.
+    /// Called after every group commit.
     pub on_commit: Option<CommitTap>,
     /// Called when the level of free disk space changes. An improvement may be reported a few seconds late.
     pub on_space: Option<SpaceTap>,
-    /// Hears from the scrubber.
+    /// Called when the scrubber completes a pass or repairs a header slot.
     pub on_scrub: Option<ScrubTap>,
 }
 
 impl Options {
-    /// Production sizes: a ring of 1 GiB in segments of 64 MiB.
+    /// Returns the options for production, with a ring of 1 GiB in segments of 64 MiB.
     #[expect(deprecated)]
     pub fn new(workers: usize) -> Options {
         Options {
@@ -143,8 +159,10 @@ impl Options {
         }
     }
 
-    /// A ring of `bytes`, rounded up by less than one block per segment. Segments become a sixteenth of the ring, but
-    /// neither larger than they were nor smaller than 1 MiB (or one block in rings below that).
+    /// Sets the size of the ring to `bytes`, rounded up by less than one block per segment.
+    ///
+    /// The segment size becomes a sixteenth of the ring. It does not grow beyond its current value, and does
+    /// not fall below 1 MiB, except in a ring that is smaller than that.
     pub fn with_ring(self, bytes: u64) -> Options {
         let most = self.segment_bytes.max(BLOCK_BYTES);
         let share = bytes.div_ceil(SEGMENTS).max(SEGMENT_BYTES_MIN.min(bytes));
@@ -161,7 +179,7 @@ impl Options {
         self.cache_bytes.min(REDB_CACHE_BYTES)
     }
 
-    /// Refuses sizes that the log can not have.
+    /// Checks the number of workers and the sizes of the log. Returns a description of the first problem.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         let Options {
             workers,
@@ -172,20 +190,20 @@ impl Options {
         let problem = if workers == 0 {
             "there must be at least one worker"
         } else if segment_bytes == 0 || !segment_bytes.is_multiple_of(BLOCK_BYTES) {
-            "segments must be a multiple of 4096 bytes"
+            "the segment size must be a positive multiple of 4096 bytes"
         } else if ring_bytes == 0 || !ring_bytes.is_multiple_of(segment_bytes) {
-            "the ring must be a multiple of its segments"
+            "the ring size must be a positive multiple of the segment size"
         } else if ring_bytes > RING_BYTES_MAX || ring_bytes / segment_bytes > u64::from(u32::MAX) {
-            "the ring is too large"
+            "the ring is too large: the limit is 256 GiB"
         } else if ring_bytes < RING_BYTES_MIN {
-            "the ring is too small"
+            "the ring is too small: the minimum is 256 KiB"
         } else {
             return Ok(());
         };
         Err(problem)
     }
 
-    /// Sizes for several nodes in one process: a ring of 64 MiB in segments of 8 MiB.
+    /// Returns options that suit several nodes in one process, with a ring of 64 MiB in segments of 8 MiB.
     pub fn small(workers: usize) -> Options {
         Options {
             ring_bytes: 64 << 20,

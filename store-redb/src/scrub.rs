@@ -1,10 +1,17 @@
-//! The scrubber: reads everything durable while the node runs, a slice at a time, and compares it with its checksums.
-//! redb verifies no page that it reads, and a damaged one can hide rows. It takes no part in what others write: no
-//! transaction pins pages for it, and no lock is held while it reads, except that of the header's two slots.
+//! Verifies the pages of the state file against their checksums for the scrubber, which `engine/scrubber.rs`
+//! runs.
 //!
-//! A page is verified by what names it, from redb's header down, each slice anew; keys remember how far the last slice
-//! came. What a slice finds wrong is damage only if redb's header was not written meanwhile: until then, redb does not
-//! overwrite a page of the commit that the header names. In the log, the ring's tail says the same.
+//! redb does not verify the pages that it reads, and a damaged page can hide rows. The scrubber therefore
+//! reads all durable data while the node runs, one small *slice* at a time. It does not interfere with
+//! writers. It opens no transaction, so it pins no pages, and the only lock that it holds during a read is
+//! the one for the log's two header slots.
+//!
+//! A page's checksum is stored in its parent, so each slice starts at redb's header and descends from there.
+//! It resumes after the last key that the previous slice verified.
+//!
+//! redb does not overwrite the pages of the commit in its header until it has written the next header. A
+//! mismatch therefore counts as damage only if the header did not change during the slice. Likewise, an
+//! invalid log record counts as damage only if the ring's tail has not passed it.
 
 use crate::database::file::StateFile;
 use crate::database::pages::{Commit, DEPTH_MAX, Node, PageRef, RowPlace, Tree, Widths, verify};
@@ -16,68 +23,69 @@ use std::io;
 use std::ops::Range;
 use std::time::Instant;
 
-/// A pass under way.
+/// The state of the current scrubber pass.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     pub(crate) stage: Stage,
-    /// Read in this pass.
+    /// The number of bytes that this pass has read.
     pub(crate) bytes: u64,
-    /// `None`: no pass is under way.
+    /// The time at which this pass started, or `None` if no pass is in progress.
     pub(crate) began: Option<Instant>,
-    /// The slices in a row in which a read failed.
+    /// The number of consecutive slices in which a read failed.
     pub(crate) failed_reads: u32,
-    /// What was read, by kind.
+    /// The kind and the byte range of everything that was read, for tests.
     #[cfg(test)]
     pub(crate) seen: Vec<(String, Range<u64>)>,
 }
 
-/// What a pass is at.
+/// The part of the store that a scrubber pass is verifying.
 #[derive(Debug, Default)]
 pub(crate) enum Stage {
-    /// The two slots of the header.
+    /// The two header slots of the log.
     #[default]
     Headers,
-    /// Our tables.
+    /// The store's tables in the state file.
     Tables(Tables),
-    /// redb's own tables.
+    /// redb's system tables.
     System(Tables),
-    /// The log, up to this record: what the pass found when it came here.
+    /// The log. Holds the position of the next record to verify, and the number of the record at which to
+    /// stop. That number is the log's durable end when the pass reached this stage.
     Log(Position, u64),
 }
 
-/// How far a pass came in a table of tables.
+/// The progress of a scrubber pass through a list of redb tables.
 #[derive(Debug, Default)]
 pub(crate) struct Tables {
-    /// The last table that is done.
+    /// The name of the last table that is completely verified.
     done: Option<Vec<u8>>,
-    /// How far it came in the next one.
+    /// The progress within the table that is being verified.
     rest: Option<TableProgress>,
 }
 
 #[derive(Clone, Debug)]
 struct TableProgress {
     name: Vec<u8>,
-    /// Rows up to this key are verified.
+    /// The last key that was verified in this table.
     after: Option<Vec<u8>>,
     rows: u64,
-    /// Changes of redb's header when the table was begun.
+    /// The value of `RedbHeader::changes` when the scrubber started on this table.
     since: u64,
 }
 
-/// What one slice did.
+/// The result of one scrubber slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slice {
     pub(crate) bytes: u64,
-    /// The pass is done.
+    /// Whether this slice completed the pass.
     pub(crate) is_last: bool,
 }
 
-/// The reason why a slice failed.
+/// The reason why a scrubber slice failed.
 #[derive(Debug)]
 pub(crate) enum Fault {
-    /// Bytes were read, and are wrong.
+    /// The read succeeded, but the data is damaged.
     Damage(String),
-    /// A read failed. That says nothing about what is stored.
+    /// A read failed. This does not imply that the stored data is damaged.
     Unreadable(io::Error),
 }
 
@@ -90,13 +98,13 @@ impl From<Malformed> for Fault {
 impl From<io::Error> for Fault {
     fn from(error: io::Error) -> Fault {
         match error.kind() {
-            io::ErrorKind::UnexpectedEof => Damage(format!("the file is cut short: {error}")),
+            io::ErrorKind::UnexpectedEof => Damage(format!("the file is truncated: {error}")),
             _ => Fault::Unreadable(error),
         }
     }
 }
 
-/// What a slice may still read.
+/// The number of bytes that a scrubber slice may read, and the number that it has read.
 #[derive(Debug)]
 pub(crate) struct Budget {
     most: u64,
@@ -128,15 +136,15 @@ impl Budget {
     pub(crate) fn see(&mut self, _kind: &str, _place: impl FnOnce() -> Range<u64>) {}
 }
 
-/// Verifies a row.
+/// A function that verifies a row, given its key and its stored value.
 pub(crate) type CheckRow = fn(&[u8], &[u8]) -> Result<(), Malformed>;
 
-/// Verifies a sealed row.
+/// Verifies the checksum in front of a row's value.
 pub(crate) fn unsealed(key: &[u8], row: &[u8]) -> Result<(), Malformed> {
     unseal(key, row).map(drop)
 }
 
-/// Reads pages of one commit.
+/// Reads and verifies the pages of one redb commit.
 pub(crate) struct Reader<'a> {
     pub(crate) file: &'a StateFile,
     pub(crate) commit: &'a Commit,
@@ -144,7 +152,8 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// True: all tables are done.
+    /// Continues to verify the tables listed in `all` until `budget` is spent. Returns `true` if all tables
+    /// are verified.
     pub(crate) fn go_on(
         &self,
         all: Tree,
@@ -171,7 +180,7 @@ impl Reader<'_> {
         Ok(false)
     }
 
-    /// The first table behind this one.
+    /// Returns the name and the tree of the first table in `all` whose name sorts after `done`.
     fn next_table(
         &self,
         all: Tree,
@@ -204,8 +213,10 @@ impl Reader<'_> {
         Ok(next)
     }
 
-    /// Walks on in a table. True: it is done. redb's own tables are small and do not order their keys as bytes, so they
-    /// are walked whole.
+    /// Continues to verify one table. Returns `true` if the table is completely verified.
+    ///
+    /// redb's system tables, for which `row` is `None`, are verified in one step. They are small, and do not
+    /// order their keys as bytes.
     fn go_on_in(
         &self,
         tree: Tree,
@@ -214,7 +225,8 @@ impl Reader<'_> {
         row: Option<CheckRow>,
     ) -> Result<bool, Fault> {
         let name = String::from_utf8_lossy(&rest.name).into_owned();
-        // Only redb's checksum covers a page of an object here. Readers verify the blocks in it.
+        // Rows of the table `pages` have no checksum of their own, so only redb's page checksum is verified
+        // here. Readers verify the blocks in those rows.
         let check_row = row.filter(|_| name != redb::TableHandle::name(&PAGES));
         let mut check = |key: &[u8], value: &[u8]| check_row.map_or(Ok(()), |row| row(key, value));
         let mut walk = Walk {
@@ -233,7 +245,7 @@ impl Reader<'_> {
             Damage(what) => Damage(format!("table {name}: {what}")),
             unreadable => unreadable,
         })?;
-        // Rows can be counted only while nothing changes them.
+        // The row count can only be compared if no commit happened while the table was being verified.
         if is_done && rest.since == self.changes {
             same_rows(&name, rest.rows, tree.rows)?;
         }
@@ -249,7 +261,7 @@ impl Reader<'_> {
     ) -> Result<(Vec<u8>, Node), Fault> {
         let place = self.commit.place(page)?;
         if place.end > self.file.bytes() {
-            return Err(Damage("a page of redb lies behind its end".into()));
+            return Err(Damage("a redb page is beyond the end of the state file".into()));
         }
         let bytes = usize::try_from(place.end - place.start).expect("redb's pages are at most 4 GiB");
         let mut bytes = vec![0; bytes];
@@ -280,25 +292,26 @@ fn same_rows(name: &str, found: u64, expected: u64) -> Result<(), Fault> {
     }
 }
 
-/// Hears of each row behind `Walk::after`.
+/// A callback that receives the key and the value of each row after `Walk::after`.
 type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Malformed> + 'a;
 
-/// A walk over a tree's pages, in key order.
+/// A walk that verifies the pages of a redb tree in key order.
 struct Walk<'a> {
     reader: &'a Reader<'a>,
     kind: &'a str,
     widths: Widths,
-    /// Rows up to this key are verified.
+    /// The last key that was verified. The walk skips all rows up to and including it.
     after: Option<Vec<u8>>,
     /// Whether keys are ordered as bytes, so that a walk can end early and be resumed.
     resumes: bool,
-    /// Rows behind `after`.
+    /// The number of rows that this walk has verified.
     rows: u64,
     check: &'a mut EachRow<'a>,
 }
 
 impl Walk<'_> {
-    /// True: the end was reached.
+    /// Verifies the pages of `tree` until `budget` is spent. Returns `true` if it reached the end of the
+    /// tree.
     fn tree(&mut self, tree: Tree, budget: &mut Budget) -> Result<bool, Fault> {
         match tree.root {
             None => Ok(true),
@@ -308,7 +321,7 @@ impl Walk<'_> {
 
     fn page(&mut self, page: PageRef, depth: usize, budget: &mut Budget) -> Result<bool, Fault> {
         if depth > DEPTH_MAX {
-            return Err(Damage("redb's pages name each other in a circle".into()));
+            return Err(Damage("redb's pages reference each other in a cycle".into()));
         }
         let (bytes, node) = self.reader.read(page, self.widths, self.kind, budget)?;
         match node {
@@ -332,8 +345,12 @@ impl Walk<'_> {
         self.resumes && self.after.as_deref().is_some_and(|after| key <= after)
     }
 
-    /// False: all of it was verified before. A slice must come further, whatever it may read: the last leaf of the one
-    /// before is read again when the key behind it in the branch is not its last one.
+    /// Verifies the rows of a leaf. Returns `false` if all of them were already verified, or if the walk
+    /// cannot be resumed.
+    ///
+    /// The caller must not end the slice at such a leaf, even if the budget is spent, because every slice
+    /// must make progress. The last leaf of the previous slice is read again if its separator key in the
+    /// branch is not its last key.
     fn leaf(&mut self, bytes: &[u8], rows: &[RowPlace]) -> Result<bool, Fault> {
         let mut before: Option<&[u8]> = None;
         for (key, value) in rows {

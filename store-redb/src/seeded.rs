@@ -1,9 +1,11 @@
-//! Bugs in flushes, merges, sweeps and reads, each seeded as one line behind a switch. They prove that the crash proof, the
-//! simulator and the tests of reads can fail. Without the feature `testing`, no switch is ever on and the lines compile to nothing.
+//! Deliberate bugs in flushes, merges, sweeps and reads, which tests can switch on.
+//!
+//! Each bug is one line behind a switch. The bugs show that the crash proof, the simulator and the read tests
+//! are able to fail. Without the feature `testing`, every switch is off and the lines compile to nothing.
 
-/// A bug that can be switched on for one thread.
+/// A deliberate bug that a test can switch on for one thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(unreachable_pub)] // It is exported only with the feature `testing`.
+#[allow(unreachable_pub)] // This type is exported only with the feature `testing`.
 #[non_exhaustive]
 pub enum RunBug {
     /// A version is published although some of its extents were not written.
@@ -12,7 +14,7 @@ pub enum RunBug {
     DropsTombstones,
     /// The inputs of a merge are deleted although a snapshot or a neighbouring partition still uses them.
     DeletesPinned,
-    /// The sweep takes some pages for free that are in use.
+    /// The sweep treats some pages as free although they are in use.
     PunchesLivePages,
     /// The conversion of format 2 deletes rows that it has not moved.
     ConversionSkipsRows,

@@ -1,4 +1,9 @@
-//! The public face: opens a store, starts its threads, hands out the workers' parts, stops cleanly.
+//! The public entry point, which opens a store, starts its threads, creates the workers' handles and closes
+//! the store.
+//!
+//! Opening a store recovers it, but starts no thread. In production, `Store::start` then spawns the
+//! background threads. Tests and the simulator call `Store::connect` instead, and run the same work step by
+//! step through the methods that end in `_once`.
 
 use crate::database::tables::open_error;
 use crate::disk::{Disk, Disks};
@@ -28,106 +33,137 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The open files of a node.
+/// An open store, which holds the logs and the applied state of all groups on a node.
 #[derive(Debug)]
 pub struct Store {
     pub(crate) engine: Arc<Engine>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Watches the disk until everything else ended, which a disk that hangs could keep from ending.
+    /// The disk watchdog thread. It is stopped last, because a hung disk could keep the other threads from
+    /// exiting.
     guard: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What opening found.
+/// An open store, together with the state that was recovered from its files.
 #[derive(Debug)]
 pub struct Opened {
-    /// The open store; nothing is committed before [`Store::start`].
+    /// The open store. It commits nothing until [`Store::start`] is called.
     pub store: Store,
-    /// Every group of this node, in id order.
+    /// All groups on this node, in order of their IDs.
     pub groups: Vec<RestoredGroup>,
-    /// Counts the starts of this node; already durable.
+    /// The incarnation, which counts the starts of this node. The new value is already durable.
     pub incarnation: u64,
-    /// [`Store::last_record`] as it was found.
+    /// The value of [`Store::last_record`] when the store was opened.
     pub last_record: u64,
-    /// Made at random with the file; tells copies of a data directory apart from a new one.
+    /// The random ID that the store received when it was created. It distinguishes a copy of a data directory
+    /// from a new one.
     pub file_uuid: [u8; 16],
 }
 
-/// How a clean stop ended. Either way both files are closed, and any redb tool opens the state file.
+/// The outcome of a clean stop. In both cases the two files are closed, and any redb tool can open the state
+/// file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closed {
-    /// The state file holds everything that was applied.
+    /// The state file holds the effects of all applied entries.
     Plain,
-    /// The next start applies again what came after the last checkpoint. Nothing is lost.
+    /// The next start applies the entries after the last checkpoint again. No data is lost.
     WithLog,
 }
 
-/// Counters since the file was opened.
+/// Statistics of a store. The counters start at zero when the store is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Group commits: durable log writes.
+    /// The number of group commits, each of which is one durable write to the log.
     pub commits: u64,
-    /// Worker batches made durable.
+    /// The number of worker batches that became durable.
     pub batches: u64,
-    /// Entries made durable.
+    /// The number of entries that became durable.
     pub entries: u64,
-    /// Bytes written to the log, padding included.
+    /// The number of bytes written to the log, including padding.
     pub log_bytes: u64,
-    /// Checkpoints committed.
+    /// The number of committed checkpoints.
     pub checkpoints: u64,
-    /// Entries read back for lagging peers.
+    /// The number of entries that were read back from disk for lagging peers.
     pub fetched: u64,
-    /// Entries copied to the cold table because they outlived their place in the ring.
+    /// The number of entries that were copied to the state file's `cold` table, because they were still
+    /// needed when their space in the ring was freed.
     pub spilled: u64,
-    /// Bytes of the ring that hold records not yet released.
+    /// The number of bytes in the ring that hold records which no checkpoint has released yet.
     pub ring_used_bytes: u64,
-    /// Bytes of the ring in total.
+    /// The total size of the ring, in bytes.
     pub ring_bytes: u64,
-    /// Applied bytes that no checkpoint holds yet.
+    /// The size of the memtables in bytes. They hold the applied writes that no checkpoint has stored yet.
     pub memtable_bytes: u64,
-    /// Length of the state file.
+    /// The length of the state file, in bytes.
     pub redb_bytes: u64,
-    /// Disk space: whether the state may grow.
+    /// The level of free disk space, which determines whether the state may grow.
     pub space: Space,
-    /// Bytes free on the disk; `u64::MAX`: not known.
+    /// The free disk space in bytes, or `u64::MAX` if it is unknown.
     pub free_bytes: u64,
     /// An estimate of the bytes in free pages of the state file that are not yet returned to the file system.
     pub reusable_bytes: u64,
-    /// Bytes that must be free on the disk for the state to grow.
+    /// The free disk space that the state needs in order to grow, in bytes.
     pub needed_bytes: u64,
-    /// Passes of the scrubber over both files.
+    /// The number of passes that the scrubber has completed over both files.
     pub scrub_passes: u64,
-    /// Bytes the scrubber read and verified.
+    /// The number of bytes that the scrubber has read and verified.
     pub scrub_bytes: u64,
-    /// Damage the scrubber found: a header slot that was written again, or what ends the process.
+    /// The number of times that the scrubber found damage. This counts repaired header slots, and damage that
+    /// exits the process.
     pub scrub_errors: u64,
-    /// When the scrubber's last pass ended, in seconds since 1970; 0: none did.
+    /// The time at which the scrubber completed its last pass, in seconds since the Unix epoch, or 0 if it
+    /// has completed none.
     pub scrub_ended: u64,
 }
 
 impl Store {
-    /// Opens or creates the store whose state file is `path`; see [`Files::beside`] for its log. Where there is no such file a new
-    /// store begins, and a `path.log` that is left over becomes `path.log.old`.
+    /// Opens or creates the store whose state file is `path`. [`Files::beside`] determines the path of the
+    /// log.
+    ///
+    /// If the state file does not exist, this creates a new store, and renames a leftover `path.log` to
+    /// `path.log.old`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Store::open_files`], or [`OpenError::Io`] if a leftover log cannot be renamed.
     pub fn open(path: &Path, identity: Identity, options: Options) -> Result<Opened, OpenError> {
         let files = Files::beside(path);
         files.set_orphan_aside()?;
         Store::open_files(&files, identity, options)
     }
 
-    /// Opens or creates a store, and converts one of format 1. When it returns, the new incarnation is durable.
+    /// Opens or creates the store in `files`, and converts a store of format 1. The new incarnation is
+    /// durable when this returns.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`OpenError`] if `options` are invalid, if the disk has no space for the log, or if an I/O
+    /// operation fails. It also fails if the files are locked, are damaged, belong to another identity or
+    /// have a newer format.
     pub fn open_files(files: &Files, identity: Identity, options: Options) -> Result<Opened, OpenError> {
         options.check().map_err(OpenError::Options)?;
         Store::begin(files.recover(identity, &options)?, options)
     }
 
-    /// The same on any two disks. The log keeps the size that it was made with.
+    /// Opens or creates a store on two custom disks. An existing log keeps the size with which it was
+    /// created.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Store::open_files`], except that the disks are not locked.
     pub fn open_disks(disks: &Disks, identity: Identity, options: Options) -> Result<Opened, OpenError> {
         options.check().map_err(OpenError::Options)?;
         convert(disks, identity, &options)?;
         Store::begin(Recovery::find(disks, identity, &options)?, options)
     }
 
-    /// The same on one disk, which must be able to have holes: the log lies at 1 TiB, and the state may not grow beyond that.
-    /// No redb tool opens such a disk.
+    /// Opens or creates a store on a single disk, which must support holes.
+    ///
+    /// The log is placed at an offset of 1 TiB, so the state cannot grow beyond that size. redb's tools
+    /// cannot open such a disk.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Store::open_files`], except that the disk is not locked.
     pub fn open_on(disk: Arc<dyn Disk>, identity: Identity, options: Options) -> Result<Opened, OpenError> {
         options.check().map_err(OpenError::Options)?;
         if (1..MARKER_AT).contains(&length_of(&*disk)?) {
@@ -156,7 +192,13 @@ impl Store {
         })
     }
 
-    /// Starts the threads; `sinks[w]` hears worker w's completions. To be called once, before anything is submitted.
+    /// Starts the background threads. `sinks[w]` receives the completions of worker `w`. Call this once,
+    /// before anything is submitted.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is not exactly one sink per worker, if the store was already started or connected, or
+    /// if a thread cannot be spawned.
     pub fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
         self.connect(sinks);
         self.engine.has_threads.store(true, Ordering::Relaxed);
@@ -166,7 +208,8 @@ impl Store {
             self.spawn("fill", Engine::fill_until_stopped),
             self.spawn("scrub", Engine::scrub_until_stopped),
             self.spawn("read", Engine::load_until_stopped),
-            // These two write to redb, and are the last to be waited for.
+            // These two threads write to redb. They must be last, because `stop_threads` joins them
+            // separately.
             self.spawn("merge", Engine::tidy_until_stopped),
             self.spawn("checkpoint", Engine::checkpoint_until_stopped),
         ];
@@ -174,85 +217,106 @@ impl Store {
         *lock(&self.guard) = Some(self.spawn("guard", Engine::guard_until_closed));
     }
 
-    /// Instead of `start`: no threads; the caller takes the steps below.
+    /// Registers the completion sinks as [`Store::start`] does, but starts no threads. The caller must drive
+    /// the store with [`Store::commit_once`] and the other methods that end in `_once`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is not exactly one sink per worker, or if the store was already started or connected.
     pub fn connect(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
         assert_eq!(sinks.len(), self.engine.options.workers, "one sink per worker");
         assert!(self.engine.sinks.set(sinks).is_ok(), "a store is started once");
     }
 
-    /// The record that gathers is being written from now on: what is submitted next goes into another one.
+    /// Closes the log record that is collecting batches, as if its write had started. Batches that are
+    /// submitted later go into a new record.
     pub fn seal(&self) {
         lock(&self.engine.log.queue).seal();
     }
 
-    /// Makes the oldest waiting record durable. False: nothing waits, or the ring is full.
+    /// Makes the oldest queued log record durable. Returns `false` if no record is queued, or if the ring is
+    /// full.
     pub fn commit_once(&self) -> bool {
         self.engine.commit_once() == CommitStep::One
     }
 
-    /// Writes the checkpoint for which all workers froze. False: there is none.
+    /// Writes the checkpoint for which all workers have frozen their memtables. Returns `false` if no
+    /// checkpoint is ready.
     pub fn checkpoint_once(&self) -> bool {
         self.engine.checkpoint_once()
     }
 
-    /// Answers the oldest fetch that can be answered. False: there is none.
+    /// Serves the oldest request for log entries that can be served. Returns `false` if there is none.
     pub fn fetch_once(&self) -> bool {
         self.engine.fetch_once()
     }
 
-    /// Takes one step of the merge thread: writes staged rows, removes rows that no group maps, merges runs, converts an older
-    /// format, or returns disk space. Returns `false` if there is nothing to do.
+    /// Takes one step of the merge thread: writes staged rows, removes rows that no group maps, merges runs,
+    /// converts an older format, or returns disk space. Returns `false` if there is nothing to do.
     pub fn tidy_once(&self) -> bool {
         self.engine.tidy_once(true)
     }
 
-    /// Runs the oldest load that a `try_` read of [`WorkerState`] has queued. Returns `false` if there is none.
+    /// Runs the oldest load that a `try_` read of [`WorkerState`] has queued. Returns `false` if there is
+    /// none.
     pub fn load_once(&self) -> bool {
         self.engine.load_once()
     }
 
-    /// Returns the number of loads that have not begun.
+    /// Returns the number of background reads that are queued and have not started.
     pub fn loads_waiting(&self) -> usize {
         lock(&self.engine.loads).waiting()
     }
 
-    /// Returns figures about the sorted runs.
+    /// Returns statistics about the sorted runs.
     pub fn run_stats(&self) -> RunStats {
         self.engine.run_stats()
     }
 
-    /// Begins to stage a snapshot that arrives. `None`: too many are being staged already, or disk space is short.
+    /// Starts to stage an incoming snapshot. Returns `None` if too many snapshots are being staged, if disk
+    /// space is short, or if a snapshot has just failed to fit on the disk.
     pub fn stage(&self) -> Option<Staging> {
         Staging::begin(Arc::clone(&self.engine), None)
     }
 
-    /// The way in for snapshots that arrive as bytes, as [`WorkerStorage`] gives them out. It does not keep the store open.
+    /// Returns a handle that stages incoming snapshots from the byte stream that [`WorkerStorage`] produces.
+    /// The handle does not keep the store open.
     pub fn staging(&self) -> Arc<dyn SnapshotStaging> {
         Arc::new(StagingHandle(Arc::downgrade(&self.engine)))
     }
 
-    /// Begins to read a group's state as of its last durable checkpoint.
+    /// Starts to read a snapshot of the state of `group`, as of its last durable checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NoSnapshot::TooMany`] if too many snapshots are being read. Returns [`NoSnapshot::NotYet`],
+    /// and requests a checkpoint, if no checkpoint holds a usable state of the group.
     pub fn snapshot(&self, group: GroupId) -> Result<Snapshot, NoSnapshot> {
         Snapshot::begin(&self.engine, group)
     }
 
-    /// Looks how much disk space there is, as the checkpoint's thread does every second.
+    /// Queries the free disk space and reports a change of its level, as the checkpoint thread does every
+    /// second.
     pub fn look_at_space(&self) {
         self.engine.look_at_space();
     }
 
-    /// Asks for a checkpoint now, whatever the limits say.
+    /// Requests a checkpoint, even if no size limit has been reached.
     pub fn want_checkpoint(&self) {
         self.engine.want_cut();
     }
 
-    /// For tests that look inside.
+    /// Returns the engine, for tests that inspect the store's internals.
     #[cfg(test)]
     pub(crate) fn engine(&self) -> &Arc<Engine> {
         &self.engine
     }
 
-    /// Worker w's log. To be taken once per worker.
+    /// Returns the handle through which `worker` accesses its Raft logs. Call this once per worker.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `worker` is not less than [`Options::workers`].
     pub fn storage(&self, worker: usize) -> WorkerStorage {
         assert!(
             worker < self.engine.options.workers,
@@ -261,7 +325,11 @@ impl Store {
         WorkerStorage::new(Arc::clone(&self.engine), worker)
     }
 
-    /// Worker w's applied state. To be taken once per worker.
+    /// Returns the handle through which `worker` accesses its applied state. Call this once per worker.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `worker` is not less than [`Options::workers`].
     pub fn state(&self, worker: usize) -> WorkerState {
         assert!(
             worker < self.engine.options.workers,
@@ -270,8 +338,10 @@ impl Store {
         WorkerState::new(Arc::clone(&self.engine), worker)
     }
 
-    /// Stops cleanly: makes queued batches durable, writes a last checkpoint, closes both files. Call it after the workers
-    /// stopped; blocks.
+    /// Stops the store cleanly. Makes the queued batches durable, writes a last checkpoint and closes both
+    /// files.
+    ///
+    /// Call this after the workers have stopped. It blocks until the files are closed.
     pub fn close(self) -> Closed {
         self.stop_threads();
         while self.engine.commit_once() == CommitStep::One {}
@@ -284,32 +354,36 @@ impl Store {
         }
     }
 
-    /// As [`Store::close`], within a moment: a checkpoint that would take longer is not begun, or given up.
+    /// Stops the store as [`Store::close`] does, but returns quickly. A checkpoint that would take long is
+    /// skipped, or abandoned if it is already running.
     pub fn close_soon(self) -> Closed {
         self.engine.is_hurried.store(true, Ordering::Relaxed);
         self.close()
     }
 
-    /// The largest payload of an entry that this file's ring takes. Workers ask for it themselves.
+    /// Returns the size of the largest entry payload that fits into this store's ring. Workers query this
+    /// limit through their own handles.
     pub fn payload_bytes_max(&self) -> usize {
         self.engine.payload_bytes_max()
     }
 
-    /// The number of the newest record of the log that is durable; 0: there was none yet. Records are numbered without
-    /// gaps for the file's life, over clean stops too: a file that says less than was heard of it before is an older copy.
+    /// Returns the number of the newest durable log record, or 0 if none has been written.
+    ///
+    /// Records are numbered without gaps for the lifetime of the store, also across clean stops. A store that
+    /// returns a lower number than it once reported is therefore an older copy.
     pub fn last_record(&self) -> u64 {
         self.engine.last_record()
     }
 
-    /// Returns how long a batch has been waiting without any write of the log finishing, or `None` if no batch waits. The time keeps
-    /// growing while the disk hangs or the log stays full.
+    /// Returns how long a batch has been waiting without any write of the log finishing, or `None` if no
+    /// batch waits. The time keeps growing while the disk hangs or the log stays full.
     pub fn log_wait(&self) -> Option<Duration> {
         lock(&self.engine.log.queue)
             .waiting_since
             .map(|since| since.elapsed())
     }
 
-    /// Counters.
+    /// Returns the store's current statistics.
     pub fn stats(&self) -> Stats {
         let counters = &self.engine.counters;
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -348,14 +422,16 @@ impl Store {
             .expect("the system starts a handful of threads")
     }
 
-    /// A thread that panicked has told why already.
+    /// Stops and joins all threads except the disk watchdog. Ignores a thread's panic, because the thread has
+    /// already printed its message.
     fn stop_threads(&self) {
         self.engine.stop();
         let mut threads = std::mem::take(&mut *lock(&self.threads));
         let writers = threads.split_off(threads.len().saturating_sub(2));
         let until = Instant::now() + GRACE;
         threads.into_iter().for_each(|thread| drop(thread.join()));
-        // The other threads would take a cut for a disk that fails.
+        // Cut off the state file only after the other threads have exited, because they would mistake the
+        // resulting errors for a disk failure.
         while self.engine.is_hurried.load(Ordering::Relaxed) && !writers.iter().all(JoinHandle::is_finished) {
             if Instant::now() >= until {
                 self.engine.state.cut_off();
@@ -368,7 +444,8 @@ impl Store {
 }
 
 impl Drop for Store {
-    /// Not a clean stop: what was not committed is not committed, the next open replays the log.
+    /// Stops the threads without a clean stop. Queued batches are discarded, and the next open replays the
+    /// log.
     fn drop(&mut self) {
         self.stop_threads();
         self.engine.guard.end_watch();
@@ -383,7 +460,7 @@ impl Engine {
         lock(&self.log.index).durable.sequence - 1
     }
 
-    /// redb closes its file, then the log says so.
+    /// Closes the redb database, and then records in the log's header that both files are closed.
     pub(crate) fn close_files(&self) {
         for worker in 0..self.options.workers {
             self.memory(worker).version = None;
@@ -395,7 +472,8 @@ impl Engine {
             .write()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        // redb commits when it closes. Where that finds no space, the files are as after a crash.
+        // redb commits when it closes. If the disk has no space for that commit, the files are left as after
+        // a crash.
         let is_short = !self.is_space_ample();
         if is_short {
             self.guard.end_watch();

@@ -1,4 +1,7 @@
-//! The state file as redb sees it: a plain file, whose writes are paced and whose header the scrubber may look at.
+//! Implements the storage backend through which redb reads and writes the state file.
+//!
+//! The backend flushes a checkpoint's writes in small windows, so that they do not delay the log. It also
+//! keeps a copy of redb's header for the scrubber, and records which pages are written during a sweep.
 
 use super::pages::{self, PageSet};
 use crate::disk::guard::GuardedDisk;
@@ -12,33 +15,38 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// The redb file of one node.
+/// The state file of a node, which holds a redb database.
 #[derive(Debug)]
 pub(crate) struct StateFile {
     disk: GuardedDisk,
     length: AtomicU64,
-    /// What redb's header is, while it is not being written.
+    /// A copy of redb's header as it was last written.
     head: Mutex<RedbHeader>,
-    /// Bytes that redb wrote.
+    /// The number of bytes of pages that committing threads have written.
     written: AtomicU64,
     is_cut_off: AtomicBool,
-    /// The pages that were written since the running sweep began. Locked while a hole is punched.
+    /// The pages that were written since the current sweep started, or `None` outside a sweep. The lock is
+    /// held while a hole is punched.
     recorded: Mutex<Option<PageSet>>,
 }
 
 thread_local! {
-    /// This thread commits to redb. Others write some of its pages while they read.
+    /// Whether this thread commits to redb. Other threads also write pages, when redb evicts dirty pages
+    /// during their reads.
     pub(crate) static COMMITS: Cell<bool> = const { Cell::new(false) };
-    /// This thread looks up single keys. A block that crosses two pages would otherwise start the system's read-ahead.
+    /// Whether this thread looks up single keys, and therefore reads without read-ahead. A block that spans
+    /// two pages would otherwise trigger the kernel's read-ahead.
     pub(crate) static READS_SCATTERED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// redb's header as it was written last. Pages of the commit that it names are not overwritten before it is.
+/// A copy of redb's header as it was last written. redb does not overwrite the pages of the header's commit
+/// until it has written the next header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RedbHeader {
-    /// Counts when a write began and when it ended.
+    /// A counter that is incremented at the start and at the end of each write of the header.
     pub(crate) changes: u64,
-    /// `None`: it is being written, or was not since the file was opened.
+    /// The header's bytes, or `None` if it is being written or has not been written since the file was
+    /// opened.
     pub(crate) bytes: Option<[u8; pages::HEADER_BYTES]>,
 }
 
@@ -54,8 +62,9 @@ impl StateFile {
         })
     }
 
-    /// From now on every call of redb fails, and the file is as after a crash. Nothing else ends a commit, which reads and writes
-    /// all pages of its transaction once more.
+    /// Makes all further calls from redb fail, which leaves the file as after a crash.
+    ///
+    /// This is the only way to interrupt a commit, which reads and rewrites all pages of its transaction.
     pub(crate) fn cut_off(&self) {
         self.is_cut_off.store(true, Ordering::Relaxed);
     }
@@ -64,20 +73,20 @@ impl StateFile {
         self.is_cut_off.load(Ordering::Relaxed)
     }
 
-    /// An error once it is cut off.
+    /// Returns an error if [`StateFile::cut_off`] has been called.
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.is_cut_off() {
-            true => Err(io::Error::other("the store stops")),
+            true => Err(io::Error::other("the store is shutting down")),
             false => Ok(()),
         }
     }
 
-    /// For whoever opens the file again.
+    /// Returns the underlying disk, so that the caller can reopen the database.
     pub(crate) fn disk(&self) -> GuardedDisk {
         self.disk.clone()
     }
 
-    /// Bytes in the file.
+    /// Returns the length of the file in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.length.load(Ordering::Acquire)
     }
@@ -87,17 +96,17 @@ impl StateFile {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Space on the medium.
+    /// Returns the free space of the disk, and the space that this file uses.
     pub(crate) fn space(&self) -> io::Result<DiskSpace> {
         self.disk.space()
     }
 
-    /// redb's header.
+    /// Returns a copy of redb's header as it was last written.
     pub(crate) fn head(&self) -> RedbHeader {
         lock(&self.head).clone()
     }
 
-    /// Reads a piece as redb would.
+    /// Fills `out` from `offset` through the page cache, as redb's own reads do.
     pub(crate) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match READS_SCATTERED.get() {
             true => self.disk.read_scattered(offset, out),
@@ -105,7 +114,8 @@ impl StateFile {
         }
     }
 
-    /// See [`Disk::read_cached`].
+    /// Fills `out` from `offset` if that is possible without waiting for the disk, and returns whether it
+    /// did.
     pub(crate) fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
         self.disk.read_cached(offset, out)
     }
@@ -127,21 +137,22 @@ impl StateFile {
         gaps.into_iter().try_for_each(|gap| self.disk.punch(gap))
     }
 
-    /// Reads a piece as the medium has it.
+    /// Fills `out` from `offset`, bypassing the page cache.
     pub(crate) fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_stored(offset, out)
     }
 
-    /// Writes pages of redb, and has the disk write out a window of them at a time: one sync of a whole checkpoint would fill
-    /// the device's queue, and the log's next write would stand in it for up to a second.
+    /// Writes pages for redb, and flushes the file after every `WINDOW_BYTES`. A single sync of a whole
+    /// checkpoint would fill the device's queue, and delay the next log write by up to a second.
     fn write_pages(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
-        // A page is recorded before it is written, so a hole is either punched earlier or not at all.
+        // Record the page before writing it, so that the sweep punches it either before the write or not at
+        // all.
         if let Some(recorded) = &mut *lock(&self.recorded) {
             recorded.insert(&(offset..offset + pages.len() as u64));
         }
         self.disk.write_at(offset, pages)?;
         if !COMMITS.get() {
-            return Ok(()); // a reader does not wait for the medium
+            return Ok(()); // a reading thread must not wait for a flush
         }
         let bytes = pages.len() as u64;
         let before = self.written.fetch_add(bytes, Ordering::Relaxed);
@@ -158,7 +169,7 @@ impl StateFile {
     }
 }
 
-/// What redb is given.
+/// The handle through which redb accesses a [`StateFile`].
 #[derive(Debug)]
 pub(crate) struct Backend(pub(crate) Arc<StateFile>);
 
@@ -172,9 +183,10 @@ impl Backend {
     }
 }
 
-/// redb calls from every thread that uses it, also writes from those that only read: what it buffered goes out when a read
-/// needs room. So nothing is kept back here, and nothing may depend on who calls. Such a write's error is dropped;
-/// `Guard` hears it.
+/// redb calls the backend from every thread that uses the database. Even a thread that only reads may write,
+/// because redb evicts dirty pages when a read needs cache space. The backend therefore buffers nothing, and
+/// its correctness must not depend on the calling thread. redb discards the error of such a write, but
+/// `Guard` records it.
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.bytes())
@@ -185,7 +197,8 @@ impl StorageBackend for Backend {
         self.0.read_at(offset, out)
     }
 
-    /// redb syncs after growth, before its header names the new length.
+    /// Resizes the file without a sync. redb syncs after it grows the file, before it writes the new length
+    /// to its header.
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.0.check()?;
         self.0.disk.set_len(len)?;
@@ -220,12 +233,12 @@ mod tests {
 
     type Deed = Box<dyn FnOnce() + Send>;
 
-    /// A disk during whose next call somebody else does something.
+    /// A disk that runs a callback during its next call, to simulate a concurrent thread.
     #[derive(Default)]
     struct Slow {
         disk: SimDisk,
         meanwhile: Mutex<Option<Deed>>,
-        /// How often it wrote out what waits.
+        /// The number of calls to `write_out`.
         written_out: AtomicU64,
     }
 
@@ -288,7 +301,8 @@ mod tests {
         }
     }
 
-    /// redb writes from threads that only read, whatever the others do.
+    /// redb may write from a thread that only reads, even while another thread syncs. Such a write must not
+    /// be lost.
     #[test]
     fn what_is_written_while_another_thread_syncs_is_there() {
         let disk = Arc::new(Slow::default());

@@ -1,22 +1,24 @@
-//! Walks over redb's rows that are sure to end. redb verifies no page that it reads: on a damaged one a walk may leave the range
-//! it was asked for, go back, or run in circles. Sound rows ascend: the first one that does not is reported as damage, and ends
-//! the walk.
+//! Checks that the keys of a redb table ascend, so that iterating over a damaged table always terminates.
+//!
+//! redb does not verify the pages that it reads. On a damaged page, an iterator may leave the requested
+//! range, move backwards or loop forever. The first key that is out of order is therefore reported as damage,
+//! which stops the iteration.
 
 use super::tables::StorageFailure;
 use crate::format::codec::Malformed;
 use redb::{ReadOnlyTable, ReadableTable, ReadableTableMetadata};
 
-/// What the next row of a walk must be behind.
+/// Checks that the keys of an iteration ascend and stay within a range.
 #[derive(Debug)]
 pub(crate) struct Order<'a> {
-    /// The last key; before the first one, where the range begins.
+    /// The previous key, or the start of the range before the first key.
     last: Vec<u8>,
     has_begun: bool,
     end: Option<&'a [u8]>,
 }
 
 impl<'a> Order<'a> {
-    /// Of a walk over `[start, end)`; `None`: to the end of the table.
+    /// Returns a checker for the keys in `[start, end)`. An `end` of `None` means the end of the table.
     pub(crate) fn within(start: &[u8], end: Option<&'a [u8]>) -> Order<'a> {
         Order {
             last: start.to_vec(),
@@ -25,19 +27,19 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// Of a walk over a whole table.
+    /// Returns a checker for the keys of a whole table.
     pub(crate) fn of_all() -> Order<'a> {
         Order::within(&[], None)
     }
 
-    /// Passes the walk's next key, which must lie in the range and behind the one before.
+    /// Checks and records the next key, which must lie in the range and be greater than the previous key.
     pub(crate) fn pass(&mut self, key: &[u8]) -> Result<(), Malformed> {
         let is_behind = match self.has_begun {
             true => self.last.as_slice() < key,
             false => self.last.as_slice() <= key,
         };
         if !is_behind || self.end.is_some_and(|end| end <= key) {
-            return Err(Malformed("rows out of order"));
+            return Err(Malformed("rows are out of order"));
         }
         self.has_begun = true;
         self.last.clear();
@@ -46,8 +48,8 @@ impl<'a> Order<'a> {
     }
 }
 
-/// Visits every row of a table, and fails if they are not as many as the table counts: redb does not verify the pages it
-/// reads, and a damaged one can hide rows.
+/// Calls `each` for every row of `table`. Fails if the number of rows differs from the table's own count,
+/// because redb does not verify the pages that it reads and a damaged page can hide rows.
 pub(crate) fn each_row<K: redb::Key + 'static>(
     table: &ReadOnlyTable<K, &'static [u8]>,
     mut each: impl for<'a> FnMut(K::SelfType<'a>, &[u8]) -> Result<(), StorageFailure>,
@@ -62,7 +64,7 @@ pub(crate) fn each_row<K: redb::Key + 'static>(
     }
     match seen == table.len()? {
         true => Ok(()),
-        false => Err(Malformed("a table has not as many rows as it counts").into()),
+        false => Err(Malformed("the number of rows in a table differs from its stored count").into()),
     }
 }
 

@@ -1,13 +1,15 @@
-//! redb's pages as bytes: its file header, what a page must hash to, which pages and rows one names. This is the only
-//! module that knows version 3 of redb's file format. It knows enough to verify pages, to find the free ones, and to find
-//! the place of a row. redb's version is pinned, and a test compares the two. No I/O.
+//! Parses redb's file format: the file header, the page checksums, and the children and rows of a page.
+//!
+//! This is the only module that depends on version 3 of that format. It parses enough to verify pages, to
+//! find the free ones, and to locate a row in the file. The version of redb is pinned, and a test compares
+//! this parser with redb. The module does no I/O itself.
 
 use crate::format::codec::Malformed;
 use crate::limits::PAGE_BYTES;
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Bytes of redb's file header: what is fixed, then two commit slots.
+/// The length of redb's file header, which consists of a fixed part and two commit slots.
 pub(crate) const HEADER_BYTES: usize = FIXED_BYTES + 2 * SLOT_BYTES;
 
 const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
@@ -25,7 +27,7 @@ const SLOT_FORMAT: u8 = 3;
 const ROOTS_AT: usize = 8;
 const ROOT_BYTES: usize = 32;
 
-/// Which of the two commit slots rules.
+/// The flag bit that selects which of redb's two commit slots is current.
 const PRIMARY: u8 = 1;
 
 const LEAF: u8 = 1;
@@ -36,63 +38,65 @@ const CHECKSUM_BYTES: usize = 16;
 const NUMBER_BYTES: usize = 8;
 const OFFSET_BYTES: usize = 4;
 
-/// No tree of redb is deeper: a chain of pages that is must be a circle.
+/// The maximum depth of a redb tree. A longer chain of pages must be a cycle.
 pub(crate) const DEPTH_MAX: usize = 64;
 
-/// Pages are at most 2^20 times the smallest.
+/// The maximum order of a redb page. A page of order `n` is 2^n times as large as the smallest page.
 const ORDER_MAX: u64 = 20;
 
-/// Names a page, and says what it must hash to.
+/// A reference to a redb page, which consists of the page's number and its expected checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PageRef {
     number: u64,
     checksum: u128,
 }
 
-/// The widths of a tree's keys and values; `None`: each has its own.
+/// The fixed widths of a tree's keys and values. `None` means that the width is variable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Widths {
     key: Option<usize>,
     value: Option<usize>,
 }
 
-/// A tree of pages.
+/// The root and the metadata of a B-tree in redb.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tree {
-    /// `None`: it is empty.
+    /// The root page, or `None` if the tree is empty.
     pub(crate) root: Option<PageRef>,
-    /// The rows it should have.
+    /// The number of rows that the tree should have, according to redb.
     pub(crate) rows: u64,
     pub(crate) widths: Widths,
 }
 
-/// What redb's file header says of the commit that rules, and of the stretches of pages that the file consists of.
+/// The current commit in redb's file header, together with the layout of the file. The file consists of
+/// *stretches*, each of which has header pages followed by data pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     stretch_header_pages: u64,
     stretch_pages: u64,
-    /// Names and trees of the tables.
+    /// The tree that maps the name of each of the store's tables to that table's tree.
     pub(crate) tables: Tree,
-    /// The same of redb's own tables.
+    /// The tree that maps the name of each of redb's system tables to that table's tree.
     pub(crate) system: Tree,
 }
 
-/// Where a row's key and value lie in a page's bytes.
+/// The byte ranges of a row's key and value within a page.
 pub(crate) type RowPlace = (Range<usize>, Range<usize>);
 
-/// A page, and where the last key that may be below it lies; `None`: it is the last one.
+/// A child of a branch page, with the byte range in the branch of the largest key that the child may contain.
+/// The last child has no such key.
 pub(crate) type Child = (PageRef, Option<Range<usize>>);
 
-/// A verified page, taken apart.
+/// The parsed content of a verified page.
 #[derive(Debug)]
 pub(crate) enum Node {
-    /// In key order.
+    /// A leaf page with its rows, in key order.
     Leaf(Vec<RowPlace>),
-    /// In key order.
+    /// A branch page with its children, in key order.
     Branch(Vec<Child>),
 }
 
-const TOO_SHORT: Malformed = Malformed("a page of redb ends too early");
+const TOO_SHORT: Malformed = Malformed("a redb page is truncated");
 
 fn array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Malformed> {
     let found = bytes.get(at..).and_then(<[u8]>::first_chunk);
@@ -107,7 +111,10 @@ fn number_u32(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
     usize::try_from(u32::from_le_bytes(array(bytes, at)?)).map_err(|_| TOO_SHORT)
 }
 
-/// How long a file with these first bytes is at least: redb lets it grow before it says so, and shrink after. `None`: it is none of redb.
+/// Returns the minimum length of a redb file that starts with `header`, or `None` if that is not a redb
+/// header.
+///
+/// The file may be longer, because redb grows it before updating the header, and shrinks it afterwards.
 pub(crate) fn file_bytes(header: &[u8]) -> Option<u64> {
     let number = |at| number_u32(header, at).ok().map(|number| number as u64);
     let (before, last) = (number(STRETCH_HEADER_PAGES_AT)?, number(LAST_STRETCH_PAGES_AT)?);
@@ -119,16 +126,16 @@ pub(crate) fn file_bytes(header: &[u8]) -> Option<u64> {
 }
 
 impl Commit {
-    /// Reads the file's first bytes.
+    /// Verifies redb's file header, and decodes its current commit.
     pub(crate) fn decode(header: &[u8; HEADER_BYTES]) -> Result<Commit, Malformed> {
         if !header.starts_with(MAGIC) || number_u32(header, PAGE_BYTES_AT)? as u64 != PAGE_BYTES {
-            return Err(Malformed("redb's header does not begin like one"));
+            return Err(Malformed("redb's header has a wrong magic number or page size"));
         }
         let slot = usize::from(header[FLAGS_AT] & PRIMARY);
         let (slots, _) = header[FIXED_BYTES..].as_chunks::<SLOT_BYTES>();
         let slot = &slots[slot];
         if slot[0] != SLOT_FORMAT {
-            return Err(Malformed("redb's header has another format"));
+            return Err(Malformed("redb's header has an unknown format"));
         }
         let checksum = u128::from_le_bytes(array(slot, SLOT_CHECKSUM_AT)?);
         if checksum != xxh3_128(&slot[..SLOT_CHECKSUM_AT]) {
@@ -142,11 +149,11 @@ impl Commit {
         })
     }
 
-    /// Where a page lies in the state file.
+    /// Returns the byte range of `page` in the state file.
     pub(crate) fn place(&self, page: PageRef) -> Result<Range<u64>, Malformed> {
         let order = page.number >> 59;
         if order > ORDER_MAX {
-            return Err(Malformed("a page of redb that can not be so large"));
+            return Err(Malformed("a redb page has an impossible size"));
         }
         let index = page.number & (0xf_ffff >> order);
         let stretch = page.number >> 20 & 0xf_ffff;
@@ -158,12 +165,12 @@ impl Commit {
     }
 }
 
-/// Reads bytes of the state file at an offset.
+/// A function that reads bytes of the state file at an offset.
 pub(crate) type ReadAt<'a, E> = dyn Fn(u64, &mut [u8]) -> Result<(), E> + 'a;
 
 impl Commit {
-    /// Adds all pages of a table of tables, and of its tables, to `live`. The file is `length` bytes long. Every page that
-    /// is read is verified.
+    /// Adds the pages of the table list `tables`, and of every table in it, to `live`. `length` is the length
+    /// of the file. Every page that is read is verified.
     pub(crate) fn collect_pages<E: From<Malformed>>(
         &self,
         tables: Tree,
@@ -174,16 +181,16 @@ impl Commit {
         let mut visit = |page: PageRef, widths: Option<Widths>| -> Result<Option<(Vec<u8>, Node)>, E> {
             let place = self.place(page)?;
             if place.end > length {
-                return Err(Malformed("a page of redb lies behind its end").into());
+                return Err(Malformed("a redb page is beyond the end of the state file").into());
             }
             live.insert(&place);
             widths.map(|widths| self.node(page, widths, read)).transpose()
         };
-        // Each entry is a tree, and whether its rows are trees themselves. Checksums rule out circles.
+        // Each element is a tree, and whether its rows describe further trees. The checksums rule out cycles.
         let mut trees = vec![(tables, true)];
         while let Some((tree, has_trees)) = trees.pop() {
             let mut pages: Vec<(PageRef, usize)> = tree.root.map(|root| (root, 0)).into_iter().collect();
-            // All leaves of a B-tree lie at one depth, so only the first one has to be read.
+            // All leaves of a B-tree have the same depth, so only the first leaf has to be read.
             let mut leaf_depth = None;
             while let Some((page, depth)) = pages.pop() {
                 let must_read = has_trees || leaf_depth != Some(depth);
@@ -237,8 +244,9 @@ impl Commit {
         Ok(Tree::default())
     }
 
-    /// Returns each key of `keys` with the offset of its value in the file. The keys of `tree` must be big-endian numbers
-    /// of eight bytes, and `length_of` must return the length of a key's value. A leaf that one row fills is not read.
+    /// Returns each key of `keys` with the offset of its value in the file. The keys of `tree` must be
+    /// big-endian numbers of eight bytes, and `length_of` must return the length of a key's value. A leaf
+    /// that one row fills is not read.
     pub(crate) fn locate_values<E: From<Malformed>>(
         &self,
         tree: Tree,
@@ -289,7 +297,7 @@ impl Commit {
     }
 }
 
-/// A set of the file's smallest pages, one bit each.
+/// A set of pages of the state file, with one bit for each page of the smallest size.
 #[derive(Debug, Default)]
 pub(crate) struct PageSet(Vec<u64>);
 
@@ -330,7 +338,8 @@ impl PageSet {
 }
 
 impl Tree {
-    /// A tree's root as headers and rows of the table of tables have it; keys and values are of any width.
+    /// Decodes a tree's root at offset `at`, as redb stores it in its header and in the table list. The
+    /// returned tree has keys and values of variable width.
     fn decode(is_there: u8, bytes: &[u8], at: usize) -> Result<Tree, Malformed> {
         if is_there == 0 {
             return Ok(Tree::default());
@@ -346,7 +355,7 @@ impl Tree {
         })
     }
 
-    /// The tree that a row of the table of tables describes.
+    /// Decodes the tree that a row of redb's table list describes.
     pub(crate) fn of_row(row: &[u8]) -> Result<Tree, Malformed> {
         const ROWS_AT: usize = 1;
         const ROOT_AT: usize = ROWS_AT + 8;
@@ -368,17 +377,17 @@ impl Tree {
     }
 }
 
-/// Compares a page with its checksum and takes it apart.
+/// Verifies a page against its expected checksum, and parses it.
 pub(crate) fn verify(bytes: &[u8], page: PageRef, widths: Widths) -> Result<Node, Malformed> {
     let count = number_u16(bytes, 2)?;
     let shape = Shape { bytes, count, widths };
     let end = match (bytes[0], count) {
         (LEAF, 1..) => shape.value_end(count - 1)?,
         (BRANCH, 1..) => shape.separator_end(count - 1)?,
-        _ => return Err(Malformed("a page of redb is neither leaf nor branch")),
+        _ => return Err(Malformed("a redb page is neither a leaf nor a branch")),
     };
     if xxh3_128(bytes.get(..end).ok_or(TOO_SHORT)?) != page.checksum {
-        return Err(Malformed("a page of redb does not match its checksum"));
+        return Err(Malformed("a redb page does not match its checksum"));
     }
     match bytes[0] {
         LEAF => shape.rows().map(Node::Leaf),
@@ -386,17 +395,20 @@ pub(crate) fn verify(bytes: &[u8], page: PageRef, widths: Widths) -> Result<Node
     }
 }
 
-/// Where things lie in a page. A leaf: the ends of its keys, the ends of its values, keys, values. A branch: checksums of
-/// its children, their numbers, the ends of the keys between them, those keys. Ends of a fixed width are left out.
+/// Computes the offsets of the fields in a redb page.
+///
+/// A leaf holds the end offsets of its keys, the end offsets of its values, the keys, and the values. A
+/// branch holds the checksums of its children, their page numbers, the end offsets of the separator keys, and
+/// those keys. End offsets are omitted for keys and values of fixed width.
 struct Shape<'a> {
     bytes: &'a [u8],
-    /// Rows of a leaf; of a branch, keys between children.
+    /// The number of rows in a leaf, or of separator keys in a branch.
     count: usize,
     widths: Widths,
 }
 
 impl Shape<'_> {
-    /// Bytes of a leaf before its first key.
+    /// Returns the offset of the first key in a leaf.
     fn keys_at(&self) -> usize {
         let offsets = usize::from(self.widths.key.is_none()) + usize::from(self.widths.value.is_none());
         LEAF_FIXED + offsets * OFFSET_BYTES * self.count
@@ -428,7 +440,7 @@ impl Shape<'_> {
         Ok(rows)
     }
 
-    /// Bytes of a branch before the ends of its keys.
+    /// Returns the offset in a branch at which the end offsets of the separator keys start.
     fn separator_ends_at(&self) -> usize {
         BRANCH_FIXED + (CHECKSUM_BYTES + NUMBER_BYTES) * (self.count + 1)
     }
@@ -468,7 +480,7 @@ impl Shape<'_> {
         Ok(children)
     }
 
-    /// A range of this page's bytes.
+    /// Returns `range` if it lies within the page, and an error otherwise.
     fn part(&self, range: Range<usize>) -> Result<Range<usize>, Malformed> {
         self.bytes.get(range.clone()).map(|_| range).ok_or(TOO_SHORT)
     }

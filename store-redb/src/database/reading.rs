@@ -7,10 +7,11 @@ use redb::{Database, ReadTransaction, ReadableDatabase};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
 
-/// Proof that a read transaction may still be open. It must live as long as any table of that transaction.
+/// A token that shows that a read transaction may still be open. It must live as long as any table of that
+/// transaction.
 pub(crate) type ReadHold = Arc<()>;
 
-/// A read transaction that the sweep knows of.
+/// A read transaction that is registered in [`ReadHolds`], so that the sweep does not free its pages.
 pub(crate) struct Reading {
     pub(crate) transaction: ReadTransaction,
     hold: ReadHold,
@@ -30,8 +31,8 @@ impl Deref for Reading {
     }
 }
 
-/// Tells whether any read transaction is older than the last durable commit. Such a transaction can reach pages that the
-/// commit cannot.
+/// Tracks whether any open read transaction is older than the last durable commit. Such a transaction can
+/// reach pages that the commit cannot.
 #[derive(Debug, Default)]
 pub(crate) struct ReadHolds(Mutex<(ReadHold, Vec<Weak<()>>)>);
 
@@ -45,7 +46,7 @@ impl ReadHolds {
         })
     }
 
-    /// Makes all holds so far old ones. Called after each durable commit.
+    /// Marks all existing holds as older than the last commit. Called after each durable commit.
     pub(crate) fn renew(&self) {
         let (current, old) = &mut *lock(&self.0);
         old.retain(|hold| hold.strong_count() > 0);

@@ -1,4 +1,6 @@
-//! The tables in the state file, and the checksums that seal their rows.
+//! Defines the tables of the state file, and the checksums that protect their rows.
+//!
+//! A *sealed* row starts with a checksum of its key and its value.
 
 use crate::error::{OpenError, io_error};
 use crate::format::codec::{Malformed, pair_checksum};
@@ -7,43 +9,50 @@ use multiraft::{GroupId, Index};
 use redb::{TableDefinition, WriteTransaction};
 use std::io::ErrorKind;
 
-/// One row: whose file this is; see `header::Remembered`.
+/// The table with the single row that identifies the state file. See `header::IdentityRow`.
 pub(crate) const IDENTITY: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("identity");
 /// The key of the identity row.
 pub(crate) const IDENTITY_KEY: &[u8] = b"node";
 
-/// Group id, big endian -> the group's row; see `GroupLog::encode_row`.
+/// Maps a group ID, in big endian, to the group's row. See `GroupLog::encode_row`.
 pub(crate) const GROUPS: TableDefinition<'_, &[u8; 8], &[u8]> = TableDefinition::new("groups");
 
-/// (group id, index), big endian -> an entry that outlived its place in the ring.
+/// Maps a group ID and an index, in big endian, to a log entry that was still needed when its space in the
+/// ring was freed.
 pub(crate) const COLD: TableDefinition<'_, &[u8; 16], &[u8]> = TableDefinition::new("cold");
 
-/// Group id, big endian -> the lowest replica id that may still be born here, as a varint.
+/// Maps a group ID, in big endian, to the lowest replica ID that may still be created on this node, as a
+/// varint.
 pub(crate) const TOMBSTONES: TableDefinition<'_, &[u8; 8], &[u8]> = TableDefinition::new("tombstones");
 
-/// The first stored key of a partition -> its runs; see `runs/manifest.rs`.
+/// Maps the first stored key of a partition to the partition's runs. See `runs/manifest.rs`.
 pub(crate) const PARTITIONS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("partitions");
 
-/// An object's ID, big endian -> the description of an extent or a large value; see `runs/extent.rs`.
+/// Maps an object's ID, in big endian, to the description of an extent or a large value. See
+/// `runs/extent.rs`.
 pub(crate) const OBJECTS: TableDefinition<'_, &[u8; 8], &[u8]> = TableDefinition::new("objects");
 
-/// An object's ID and the number of a page -> bytes of the object. These rows are not sealed, because the objects have
-/// checksums of their own.
+/// Maps an object's ID and a page number to that part of the object's bytes. These rows are not sealed,
+/// because objects have checksums of their own.
 pub(crate) const PAGES: TableDefinition<'_, &[u8; 8], &[u8]> = TableDefinition::new("pages");
 
-/// Formats 1 and 2: (slot, user key) -> a value, or the number of its chunks. Empty once they are converted.
+/// In formats 1 and 2, maps a slot and a user key to a value, or to the number of its chunks. The table is
+/// empty once the store is converted.
 pub(crate) const DATA: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("data");
 
-/// Formats 1 and 2: (slot, user key, chunk number as 4 bytes big endian) -> part of a large value. Two keys of one length name the
-/// same chunk only if they are the same key, and keys of different lengths have chunk keys of different lengths.
+/// In formats 1 and 2, maps a slot, a user key and a chunk number (4 bytes, big endian) to a part of a large
+/// value.
+///
+/// The chunk keys of two user keys cannot collide. User keys of the same length give different prefixes, and
+/// user keys of different lengths give chunk keys of different lengths.
 pub(crate) const CHUNKS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("chunks");
 
-/// Why something stored could not be read or written.
+/// An error from reading or writing stored data.
 #[derive(Debug)]
 pub(crate) enum StorageFailure {
-    /// The bytes are not what was written.
+    /// The stored data is damaged.
     Corrupt(String),
-    /// redb, or the disk under it, failed.
+    /// redb or the underlying disk failed.
     Failed(redb::Error),
 }
 
@@ -57,7 +66,8 @@ impl<E: Into<redb::Error>> From<E> for StorageFailure {
     fn from(error: E) -> StorageFailure {
         match error.into() {
             redb::Error::Corrupted(what) => StorageFailure::Corrupt(what),
-            // Not the system's word, but redb's or ours: a file that does not begin like one, a page that can not be.
+            // These kinds come from redb or from this crate, not from the operating system. They indicate
+            // damage, such as an invalid file header or an impossible page.
             redb::Error::Io(source)
                 if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
             {
@@ -79,13 +89,13 @@ pub(crate) fn cold_key(group: GroupId, index: Index) -> [u8; 16] {
     key
 }
 
-/// Reads what `cold_key` wrote.
+/// Decodes a key that `cold_key` encoded.
 pub(crate) fn split_cold_key(key: &[u8; 16]) -> (GroupId, Index) {
     let number = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("half of sixteen bytes"));
     (GroupId(number(&key[..8])), Index(number(&key[8..])))
 }
 
-/// Puts the checksum over key and value in front of the value.
+/// Returns `value`, prefixed with a checksum of `key` and `value`.
 pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(4 + value.len());
     sealed.extend_from_slice(&pair_checksum(key, value).to_le_bytes());
@@ -93,27 +103,28 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Checks and removes what `seal` added.
+/// Verifies the checksum that `seal` added, and returns the value without it.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Malformed> {
     let (checksum, value) = sealed
         .split_first_chunk()
-        .ok_or(Malformed("a row without checksum"))?;
+        .ok_or(Malformed("a row is too short to have a checksum"))?;
     match u32::from_le_bytes(*checksum) == pair_checksum(key, value) {
         true => Ok(value),
         false => Err(Malformed("a row's checksum does not match")),
     }
 }
 
-/// The beginning of a value: its first KiB at least, or all of it if it is shorter.
+/// A prefix of a value, together with the value's full length. The prefix has at least 1 KiB, unless the
+/// whole value is shorter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Its first bytes.
+    /// The first bytes of the value.
     pub bytes: Bytes,
-    /// How many the whole value has.
+    /// The length of the whole value, in bytes.
     pub length: usize,
 }
 
-/// All of it.
+/// Creates a `Head` that contains the whole value.
 impl From<Bytes> for Head {
     fn from(bytes: Bytes) -> Head {
         let length = bytes.len();

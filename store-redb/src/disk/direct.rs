@@ -1,8 +1,12 @@
-//! Past the system's page cache: durable writes, which take half the CPU of cached ones, and reads that must show what the medium
-//! has. It knows alignment and fallback, no layout.
+//! Reads and writes a file with direct I/O, which bypasses the page cache.
 //!
-//! Other reads stay cached. That is sound here: what is written this way is never written otherwise while somebody may read
-//! it, and a direct write drops the cached pages of its range before and after.
+//! Direct I/O has two uses here. Durable writes take half the CPU time of cached ones, and some reads must
+//! return the data that is really on the disk. This module handles alignment, and reports when the caller
+//! must fall back to cached I/O. It does not depend on the file's layout.
+//!
+//! All other reads use the page cache. Mixing the two is safe for two reasons. A range that is written
+//! directly is never also written through the cache while another thread may read it. And a direct write
+//! drops the cached pages of its range before and after it writes.
 
 use super::system;
 use crate::limits::{BLOCK_BYTES, DIRECT_BUFFERS_KEPT, DIRECT_BYTES_MAX};
@@ -15,16 +19,18 @@ use std::{fmt, io};
 
 const ALIGNMENT: usize = BLOCK_BYTES as usize;
 
-/// A second way into an open file.
+/// A second descriptor of an open file, for direct I/O.
 pub(crate) struct Direct {
     file: OwnedFd,
-    /// True once the file system did not take such a write.
+    /// Whether the file system has rejected a direct write. No further direct writes are attempted after
+    /// that.
     refused: AtomicBool,
     spare: Mutex<Vec<Aligned>>,
 }
 
 impl Direct {
-    /// `None` where the file system has no such writes, or the file cannot be opened again.
+    /// Reopens `file` for direct I/O. Returns `None` if the file system does not support it, or if the file
+    /// cannot be reopened.
     pub(crate) fn beside(file: &File) -> Option<Direct> {
         Some(Direct {
             file: system::open_direct(file)?,
@@ -33,7 +39,8 @@ impl Direct {
         })
     }
 
-    /// Writes whole blocks durably. `Ok(false)`: not possible this way, write it otherwise.
+    /// Writes whole blocks durably. Returns `Ok(false)` if a direct write is not possible, in which case the
+    /// caller must write through the cache.
     pub(crate) fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
         if data.len() > DIRECT_BYTES_MAX || !is_aligned(offset, data) || self.refused.load(Ordering::Relaxed)
         {
@@ -48,7 +55,8 @@ impl Direct {
         written
     }
 
-    /// Reads the blocks around a range. `Ok(false)`: not possible this way, read it otherwise.
+    /// Fills `out` by reading the whole blocks that contain it. Returns `Ok(false)` if a direct read is not
+    /// possible, in which case the caller must read through the cache.
     pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<bool> {
         let before = (offset % BLOCK_BYTES) as usize;
         let mut buffer = Aligned::default();
@@ -63,7 +71,8 @@ impl Direct {
         }
     }
 
-    /// A short write is done again from its first byte, with everything: the rest may not be aligned.
+    /// Writes the aligned `data` durably. Returns `Ok(false)` after a short write, so that the caller writes
+    /// all of `data` again, because the remainder may not be aligned.
     fn write_all(&self, offset: u64, data: &[u8]) -> io::Result<bool> {
         loop {
             match system::write_durably(&self.file, data, offset) {
@@ -96,7 +105,7 @@ fn is_aligned(offset: u64, data: &[u8]) -> bool {
     offset.is_multiple_of(BLOCK_BYTES) && data.len().is_multiple_of(ALIGNMENT) && !data.is_empty()
 }
 
-/// A buffer whose content begins at a multiple of `ALIGNMENT` in memory, as the device wants it.
+/// A buffer whose content starts at a multiple of `ALIGNMENT` in memory, as direct I/O requires.
 #[derive(Default)]
 struct Aligned {
     bytes: Vec<u8>,
@@ -111,7 +120,7 @@ impl Aligned {
         &mut self.bytes[start..start + length]
     }
 
-    /// The content of `data`, aligned.
+    /// Copies `data` into the buffer, and returns the aligned copy.
     fn fill(&mut self, data: &[u8]) -> &[u8] {
         let content = self.take(data.len());
         content.copy_from_slice(data);
@@ -137,8 +146,8 @@ mod tests {
         }
     }
 
-    /// What a cached read sees after a direct write returned is what was written, also while the system reads ahead
-    /// around it.
+    /// A cached read after a direct write returns the new data, even while the kernel reads ahead around that
+    /// range.
     #[test]
     fn cached_reads_see_direct_writes() {
         const BLOCKS: u64 = 64;
@@ -169,7 +178,8 @@ mod tests {
         }
     }
 
-    /// The system counts what a thread has it fetch from a device.
+    /// Checks that `read_stored` bypasses the cache, using the kernel's count of the bytes that this thread
+    /// read from a device.
     #[test]
     fn what_is_stored_is_read_from_the_device_although_it_is_cached() {
         let fetched = || -> u64 {
@@ -177,7 +187,7 @@ mod tests {
             let line = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
             line.expect("it counts").parse().expect("a number")
         };
-        // Beside the test's program: temporary files may lie in memory.
+        // Create the file next to the test binary, because the temporary directory may be in memory.
         let program = std::env::current_exe().expect("a path");
         let disk =
             FileDisk::new(tempfile::tempfile_in(program.parent().expect("a directory")).expect("a file"));
@@ -186,7 +196,7 @@ mod tests {
             .and_then(|()| disk.sync())
             .expect("written");
         let mut seen = [0; 5000];
-        disk.read_stored(0, &mut seen).expect("read"); // its code is in memory now
+        disk.read_stored(0, &mut seen).expect("read"); // loads the code of the read path into memory
         let before = fetched();
         disk.read_stored(300_001, &mut seen).expect("read");
         assert_eq!(seen, written[300_001..305_001]);
@@ -197,7 +207,7 @@ mod tests {
     fn what_is_not_whole_blocks_or_too_large_is_left_to_others() {
         let file = tempfile::tempfile().expect("a file");
         let Some(direct) = Direct::beside(&file) else {
-            return; // a file system without such writes: nothing to refuse
+            return; // the file system has no direct writes, so there is nothing to test
         };
         let too_large = vec![0; DIRECT_BYTES_MAX + ALIGNMENT];
         for (offset, data) in [

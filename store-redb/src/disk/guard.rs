@@ -1,8 +1,9 @@
-//! Every call to a store's files passes through here. It knows no layout.
+//! Wraps a store's files to detect failed writes and hung calls. Every call to the files passes through this
+//! module, which does not depend on their layout.
 //!
-//! * A change that failed is remembered, whatever its caller does with the error: redb also writes from threads that only read,
-//!   and drops the errors of those writes.
-//! * A call that does not return is noticed by a thread of its own: the caller is stuck in it.
+//! * The guard records the first failed write, whatever the caller does with the error. This is necessary
+//!   because redb also writes from threads that only read, and discards the errors of those writes.
+//! * A separate watchdog thread detects a call that does not return, because the calling thread is blocked.
 
 use super::{Disk, DiskSpace};
 use crate::limits::{HANG_STEPS, LONG_CALL_FACTOR};
@@ -12,43 +13,45 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// A file under guard.
+/// A file whose calls are monitored by a [`Guard`].
 #[derive(Clone, Debug)]
 pub(crate) struct GuardedDisk {
     guard: Arc<Guard>,
     disk: Arc<dyn Disk>,
 }
 
-/// The guard of both files of a store.
+/// Records failed writes and detects hung calls for both files of a store.
 #[derive(Debug)]
 pub(crate) struct Guard {
-    /// What the first change that failed was told. Nothing is read or written after it.
+    /// The error message of the first failed write. Once it is set, all reads and writes fail.
     failure: OnceLock<String>,
-    /// Records, headers and reads: one of them is a moment's work.
+    /// The calls in flight that should return quickly: reads, and writes of log records and headers.
     short: Calls,
-    /// Everything else: a sync may have a whole checkpoint to write.
+    /// The calls in flight that may take long, such as a sync that has to write a whole checkpoint.
     long: Calls,
-    /// The step at which the disk last made something durable: while it does, it is slow and does not hang.
+    /// The watchdog step at which a durable write last completed. A disk that still completes such writes is
+    /// slow, but not hung.
     moved: AtomicU64,
-    /// Steps of time that were watched. A process that was stopped for an hour took none of them, so its disk is not
-    /// blamed for that hour.
+    /// The number of steps that the watchdog has counted, which serves as its clock. A suspended process
+    /// counts no steps, so the time of the suspension is not mistaken for a hung disk.
     now: AtomicU64,
     is_over: Mutex<bool>,
-    /// A change failed, or the watch is over.
+    /// Notified when a write fails or the watchdog is stopped.
     news: Condvar,
 }
 
-/// Calls of one kind that are under way.
+/// The deadlines of the disk calls in flight that share one timeout.
 #[derive(Debug)]
 struct Calls {
-    /// Steps that one of them may take.
+    /// The timeout of a call, in watchdog steps.
     patience: u64,
-    /// The step at which each one is overdue; 0: free.
+    /// The watchdog step at which each call in flight times out. 0 marks an unused element.
     due: [AtomicU64; Calls::WATCHED],
 }
 
 impl Calls {
-    /// More at a time are not watched; a node has fewer threads that use the disk.
+    /// The maximum number of concurrent calls that are monitored. A node has fewer threads than this that use
+    /// the disk.
     const WATCHED: usize = 64;
 
     fn new(patience: u64) -> Calls {
@@ -83,7 +86,7 @@ impl Guard {
     pub(crate) fn new() -> Arc<Guard> {
         Arc::new(Guard {
             failure: OnceLock::new(),
-            // The step under way when a call begins counts for nothing.
+            // Add one step, because a call starts in the middle of a step.
             short: Calls::new(HANG_STEPS + 1),
             long: Calls::new(LONG_CALL_FACTOR * HANG_STEPS + 1),
             moved: AtomicU64::new(0),
@@ -98,7 +101,7 @@ impl Guard {
         GuardedDisk { guard, disk }
     }
 
-    /// An error once a change failed, whoever was told.
+    /// Returns an error if any write has failed, on any thread.
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.failure.get() {
             None => Ok(()),
@@ -106,7 +109,8 @@ impl Guard {
         }
     }
 
-    /// Waits for one step of time, or until a change fails. What is wrong then, if anything; `None`: the watch is over.
+    /// Waits for one `step`, or until a write fails. Returns an error if a write has failed or a call has
+    /// hung, and `None` if the watchdog was stopped.
     pub(crate) fn watch(&self, step: Duration) -> Option<io::Result<()>> {
         let is_over = self.is_over.lock().unwrap_or_else(PoisonError::into_inner);
         let is_quiet = |is_over: &mut bool| !*is_over && self.failure.get().is_none();
@@ -134,7 +138,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Ends the watch.
+    /// Stops the watchdog, so that [`Guard::watch`] returns `None`.
     pub(crate) fn end_watch(&self) {
         *self.is_over.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.news.notify_all();
@@ -144,12 +148,13 @@ impl Guard {
         self.check()?;
         let changed = calls.watch(self.now.load(Ordering::Relaxed), change);
         if let Err(error) = &changed {
-            // A later one says nothing new.
+            // Keep only the first error, because later ones add no information.
             let _ = self.failure.set(error.to_string());
             drop(self.is_over.lock().unwrap_or_else(PoisonError::into_inner));
             self.news.notify_all();
         }
-        // What another thread failed to write meanwhile may be part of what this call is believed to have made durable.
+        // Check again, because a write that failed on another thread in the meantime may be part of what this
+        // call is assumed to have made durable.
         changed.and_then(|()| self.check())
     }
 
@@ -206,7 +211,8 @@ impl Disk for GuardedDisk {
         self.long(|disk| disk.clear(range))
     }
 
-    /// A file system may not support holes, or may lack the space to record one. Neither is a failure of the disk.
+    /// Punches a hole. Does not record a disk failure if the file system does not support holes, or lacks the
+    /// space to record one.
     fn punch(&self, range: Range<u64>) -> io::Result<()> {
         let mut refusal = Ok(());
         self.long(|disk| match disk.punch(range) {
@@ -236,7 +242,7 @@ impl Disk for GuardedDisk {
         self.disk.space()
     }
 
-    /// May be refused: nothing is lost by it.
+    /// Preallocates `range`. An error is not recorded as a disk failure, because no data is lost.
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
         self.disk.allocate(range)
     }
@@ -293,7 +299,8 @@ mod tests {
         assert!(guard.check().is_ok());
     }
 
-    /// Only steps that were taken count: the time in which nobody could look is not the disk's fault.
+    /// The watchdog counts its own steps instead of elapsed time, so a suspended process is not mistaken for
+    /// a hung disk.
     #[test]
     fn a_call_hangs_when_it_outlasts_its_steps() {
         let sync: Change = |guard| guard.sync();

@@ -1,5 +1,8 @@
-//! The seam between this crate and a medium: positioned reads and writes, and what makes them durable.
-//! `FileDisk` is a file; `testing::SimDisk` loses what was not synced. No layout is known here.
+//! Abstracts a file as the [`Disk`] trait, which has positioned reads and writes, and calls that make writes
+//! durable.
+//!
+//! `FileDisk` implements it for a real file. `testing::SimDisk` simulates a disk that loses unsynced writes.
+//! Nothing in this module depends on the layout of the files.
 //!
 //! * `guard.rs` wraps a disk to detect failed writes and calls that hang.
 //! * `overlay.rs` wraps a disk to keep all writes in memory.
@@ -21,110 +24,178 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
-/// The unit in which the system counts a file's blocks.
+/// The size of the blocks in which `stat` reports a file's disk usage.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// The longest run of pages that the system caches as one, and drops only whole.
+/// The size of the largest folio, which is a group of pages that the kernel caches and evicts only as a
+/// whole.
 const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
-/// What a store lies on.
+/// The two disks that hold a store.
 #[derive(Clone, Debug)]
 pub struct Disks {
-    /// For redb.
+    /// The disk for the state file, which is a redb database.
     pub state: Arc<dyn Disk>,
-    /// For the log.
+    /// The disk for the log.
     pub log: Arc<dyn Disk>,
 }
 
-/// One file. All methods may be called from several threads at once.
+/// A file, or anything that behaves like one. All methods may be called from several threads at once.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
-    /// Bytes in the file.
+    /// Returns the length of the file in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the length cannot be read.
     fn bytes(&self) -> io::Result<u64>;
-    /// Fills `out` from `offset`; reading past the end is an error.
+    /// Fills `out` with the bytes at `offset`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the read fails, or if it extends past the end of the file.
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
-    /// Reads as `read_at` does, and hints that the bytes after `out` are not needed.
+    /// Reads as [`Disk::read_at`] does, and hints that the bytes after `out` are not needed.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Disk::read_at`].
     fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, out)
     }
-    /// Fills `out` from `offset` if that is possible without waiting for the medium, and returns whether it did. The
-    /// default never does, so every read goes to another thread.
+    /// Fills `out` from `offset` if that is possible without waiting for the medium, and returns whether it
+    /// did. The default never does, so every read goes to another thread.
     fn read_cached(&self, _offset: u64, _out: &mut [u8]) -> bool {
         false
     }
-    /// As `read_at`, from the medium and not from a cache.
+    /// Reads as [`Disk::read_at`] does, but from the medium instead of a cache.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Disk::read_at`].
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.forget(offset..offset + out.len() as u64);
         self.read_at(offset, out)
     }
-    /// Writes all of `data`; durable after the next `sync`.
+    /// Writes all of `data` at `offset`. The data is durable after the next [`Disk::sync`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the write fails. Part of the data may have been written.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Writes all of `data`; durable on return, whether or not other writes are.
+    /// Writes all of `data` at `offset`, and makes it durable before returning. Other writes need not become
+    /// durable.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the data cannot be written or made durable. Part of it may have been written.
     fn write_durable(&self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Cuts or extends (with zeros); durable after the next `sync`.
+    /// Truncates the file to `len` bytes, or extends it with zeros. The change is durable after the next
+    /// [`Disk::sync`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the length cannot be changed.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes a range read as zeros and gives its space back, without changing the length. Asked only of a disk that holds
-    /// both state and log.
+    /// Makes `range` read as zeros and frees its space, without changing the file's length. The store calls
+    /// this only on a disk that holds both the state and the log.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the range cannot be cleared, for example because the medium does not support
+    /// holes.
     fn clear(&self, range: Range<u64>) -> io::Result<()>;
-    /// Returns the space of a range that holds nothing of value to the medium, without changing the length. The range may
-    /// read as anything afterwards. The default fails with `ErrorKind::Unsupported`, and the state file then never shrinks.
+    /// Frees the space of an unused range, without changing the file's length. The range may read as anything
+    /// afterwards.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the space cannot be freed. The default fails with `ErrorKind::Unsupported`, and
+    /// the state file then never shrinks.
     fn punch(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Makes everything written before durable.
+    /// Makes all earlier writes durable.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the sync fails. It is then unknown which writes are durable.
     fn sync(&self) -> io::Result<()>;
-    /// Makes at least the length durable, and what was written to the range.
+    /// Makes at least the file's length and the writes to the range durable. The default syncs the whole
+    /// file.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Disk::sync`].
     fn sync_range(&self, _range: Range<u64>) -> io::Result<()> {
         self.sync()
     }
-    /// What the medium has free, and what the file takes of it.
+    /// Returns the free space of the medium, and the space that this file uses. The default returns
+    /// [`DiskSpace::UNKNOWN`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the query fails.
     fn space(&self) -> io::Result<DiskSpace> {
         Ok(DiskSpace::UNKNOWN)
     }
-    /// Makes sure that writes to the range find space; the file becomes long enough to hold it.
+    /// Reserves space for the range, so that later writes to it cannot run out of space. Extends the file if
+    /// necessary.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the space cannot be reserved. The default fails with `ErrorKind::Unsupported`.
     fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Called between the pages of a checkpoint: the disk writes out what waits now, so that no single `sync` puts more requests
-    /// into its queue than a durable write can stand behind. An error means what one of `sync` does.
+    /// Flushes the buffered writes to the medium. The default does nothing.
+    ///
+    /// The store calls this periodically while it writes a checkpoint. Otherwise a single [`Disk::sync`]
+    /// would fill the device's queue, and delay the durable writes of the log.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the flush fails. The store treats that like a failed [`Disk::sync`].
     fn write_out(&self) -> io::Result<()> {
         Ok(())
     }
-    /// The range will not be read soon, or must be read from the medium: the system may drop it from its cache, except
-    /// what was not synced. A hint.
+    /// Hints that the range may be dropped from the cache, because it will not be read soon or must be read
+    /// from the medium. Writes that are not synced yet must be kept.
     fn forget(&self, _range: Range<u64>) {}
 }
 
-/// Space on a medium, in bytes.
+/// The free space of a medium, and the space that one file uses on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// What may still be written where nothing was.
+    /// The number of bytes that are available for new data.
     pub free: u64,
-    /// What the file takes.
+    /// The number of bytes that the file occupies.
     pub used: u64,
 }
 
 impl DiskSpace {
-    /// A medium that does not say; it is taken for endless.
+    /// The value for a medium that does not report its space. The store treats such a medium as unlimited.
     pub const UNKNOWN: DiskSpace = DiskSpace {
         free: u64::MAX,
         used: 0,
     };
 }
 
-/// A disk that is a file of the operating system.
+/// A [`Disk`] that is backed by a file of the operating system.
 #[derive(Debug)]
 pub struct FileDisk {
     file: File,
-    /// False once the file system refused `RWF_DSYNC`.
+    /// Whether to try `RWF_DSYNC`. Cleared once the file system has rejected that flag.
     dsync: AtomicBool,
-    /// Opened when it is needed; empty where the file system has no way past its cache.
+    /// The descriptor for direct I/O, opened at first use. Holds `None` if the file system does not support
+    /// direct I/O.
     direct: OnceLock<Option<Direct>>,
-    /// A descriptor without read-ahead, opened when it is needed. Merges use the other one, and need its read-ahead.
+    /// A descriptor without read-ahead, opened at first use. Merges need read-ahead, so they use `file`
+    /// instead.
     scattered: OnceLock<Option<File>>,
 }
 
 impl FileDisk {
-    /// Takes over an open file.
+    /// Creates a disk from an open file.
     pub fn new(file: File) -> FileDisk {
         FileDisk {
             file,
@@ -143,7 +214,8 @@ impl FileDisk {
         self.scattered.get_or_init(open).as_ref().unwrap_or(&self.file)
     }
 
-    /// One `pwritev2(RWF_DSYNC)` in the usual case. `Ok(false)`: not supported here, nothing was written.
+    /// Writes `data` durably, usually with one `pwritev2(RWF_DSYNC)`. Returns `Ok(false)`, without writing
+    /// anything, if that call is not supported.
     fn write_dsync(&self, mut offset: u64, mut data: &[u8]) -> io::Result<bool> {
         let start = offset;
         while !data.is_empty() {
@@ -229,7 +301,7 @@ impl Disk for FileDisk {
     fn space(&self) -> io::Result<DiskSpace> {
         let system = fstatvfs(&self.file)?;
         let free = match system.f_blocks {
-            0 => DiskSpace::UNKNOWN.free, // ramfs, which has no size
+            0 => DiskSpace::UNKNOWN.free, // ramfs reports no size
             _ => system.f_bavail.saturating_mul(system.f_frsize),
         };
         Ok(DiskSpace {

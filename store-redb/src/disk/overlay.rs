@@ -1,5 +1,6 @@
-//! A disk that is read and never written: what is written to it stays in memory. So a file can be opened by the very
-//! code that a start runs, repairs included, without changing a byte of it.
+//! A copy-on-write view of a disk, which keeps all writes in memory.
+//!
+//! With it, the normal startup code can open and repair a store without changing a byte of its files.
 
 use super::Disk;
 use crate::error::{OpenError, io_error};
@@ -11,25 +12,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
-/// A view of another disk.
+/// A view of another disk that keeps all writes in memory.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     below: Arc<dyn Disk>,
     above: Mutex<OverlayWrites>,
 }
 
-/// What was written since the view was made.
+/// The writes that an [`Overlay`] has received since it was created.
 #[derive(Debug)]
 struct OverlayWrites {
     length: u64,
     blocks: BTreeMap<u64, Box<[u8]>>,
-    /// Ranges in which nothing of the disk below shows.
+    /// The ranges that were cleared, in which the underlying disk's data is hidden.
     cleared: Vec<Range<u64>>,
-    /// The length of the disk below.
+    /// The length of the underlying disk.
     below_bytes: u64,
 }
 
-/// The disk, as one that nothing changes.
+/// Returns a view of `disk` that keeps all writes in memory, and never modifies `disk`.
 pub(crate) fn view(disk: Arc<dyn Disk>) -> Result<Arc<dyn Disk>, OpenError> {
     let overlay = Overlay::new(disk).map_err(|source| io_error("read a file's length", source))?;
     Ok(Arc::new(overlay))
@@ -54,7 +55,8 @@ impl Overlay {
         self.above.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A piece of one block, as it shows.
+    /// Reads a range that lies within one block, from the overlay if the block was written and from the
+    /// underlying disk otherwise.
     fn read_piece(&self, above: &OverlayWrites, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let within = (offset % BLOCK_BYTES) as usize;
         if let Some(block) = above.blocks.get(&(offset / BLOCK_BYTES)) {
@@ -90,7 +92,7 @@ impl Overlay {
         if range.is_empty() {
             return Ok(());
         }
-        // Whole blocks are hidden; the rest of the first and the last block is overwritten.
+        // Mark the whole blocks as cleared, and overwrite the partial blocks at both ends with zeros.
         let first = range.start.next_multiple_of(BLOCK_BYTES).min(range.end);
         let last = (range.end / BLOCK_BYTES * BLOCK_BYTES).max(first);
         for edge in [range.start..first, last..range.end] {
@@ -108,7 +110,8 @@ impl Overlay {
     }
 }
 
-/// Cuts a range at block borders: offset and, in the caller's bytes, the range of each piece.
+/// Splits `length` bytes at `offset` at block boundaries. Returns the file offset of each piece, and its
+/// range in the caller's buffer.
 fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {

@@ -1,4 +1,5 @@
-//! The system calls that only Linux has, with fallbacks for other systems. Every caller copes with `Unsupported`.
+//! Wraps the system calls that only Linux has, with fallbacks for other systems. Every caller must handle
+//! `Unsupported`.
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
@@ -21,18 +22,19 @@ mod linux {
     use std::ops::Range;
     use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-    /// Writes some of `data` durably, and returns how much.
+    /// Writes a prefix of `data` durably, and returns its length.
     pub(crate) fn write_durably(file: impl AsFd, data: &[u8], offset: u64) -> rustix::io::Result<usize> {
         pwritev2(file, &[IoSlice::new(data)], offset, ReadWriteFlags::DSYNC)
     }
 
-    /// Fills `out` from the page cache. Returns `false` if a part is not there, or if the file system cannot tell.
+    /// Fills `out` from the page cache. Returns `false` if any part is not cached, or if the file system does
+    /// not support such reads.
     pub(crate) fn read_cached(file: &File, out: &mut [u8], offset: u64) -> bool {
         let length = out.len();
         preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) == Ok(length)
     }
 
-    /// Opens the file once more, bypassing the page cache.
+    /// Reopens `file` with `O_DIRECT`, which bypasses the page cache.
     pub(crate) fn open_direct(file: &File) -> Option<OwnedFd> {
         let flags = (fcntl_getfl(file).ok()? & OFlags::RWMODE) | OFlags::DIRECT | OFlags::CLOEXEC;
         open(
@@ -43,7 +45,7 @@ mod linux {
         .ok()
     }
 
-    /// Opens the file once more, for reads at random places.
+    /// Reopens `file` for random reads, with read-ahead disabled.
     pub(crate) fn open_without_read_ahead(file: &File) -> Option<File> {
         let file = File::open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
         fadvise(&file, 0, None, Advice::Random).ok()?;
@@ -67,7 +69,7 @@ mod linux {
         Ok(fallocate(file, flags, range.start, range.end - range.start)?)
     }
 
-    /// This is only a hint, so an error is ignored.
+    /// Asks the kernel to drop `range` from the page cache. This is only a hint, so an error is ignored.
     pub(crate) fn drop_from_cache(file: &File, range: Range<u64>) {
         let length = NonZeroU64::new(range.end.saturating_sub(range.start));
         let _ = fadvise(file, range.start, length, Advice::DontNeed);
@@ -102,7 +104,8 @@ mod portable {
         None
     }
 
-    /// On macOS, `fallocate` reserves space behind the end of the file, which would grow at every start.
+    /// Always fails with `Unsupported`. On macOS, `fallocate` reserves space after the end of the file, so
+    /// the file would grow at every start.
     pub(crate) fn allocate(_: &File, _: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -113,6 +116,6 @@ mod portable {
 
     pub(crate) fn drop_from_cache(_: &File, _: Range<u64>) {}
 
-    /// Outside Linux, `nice` would lower the priority of the whole process.
+    /// Does nothing, because outside Linux `nice` would lower the priority of the whole process.
     pub(crate) fn lower_priority(_: i32) {}
 }

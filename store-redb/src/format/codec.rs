@@ -1,5 +1,6 @@
-//! Bytes of the things that are stored: varints, entries, memberships. Every decoder treats its input as untrusted.
-//! Layouts are drawn in `DESIGN.md`.
+//! Encodes and decodes varints, entries and memberships.
+//!
+//! Every decoder treats its input as untrusted. `DESIGN.md` shows the layouts.
 
 use bytes::Bytes;
 use crc32fast::Hasher;
@@ -8,7 +9,7 @@ use multiraft::{
 };
 use std::collections::BTreeSet;
 
-/// The bytes are not what this version writes.
+/// An error for stored bytes that this version cannot decode. It holds a description of the problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
@@ -31,13 +32,16 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     pub(crate) fn offset(&self) -> usize {
         self.length - self.rest.len()
     }
 
     pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(Malformed("cut short"))?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(length)
+            .ok_or(Malformed("the data ends unexpectedly"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -62,26 +66,26 @@ impl<'a> Reader<'a> {
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
             if shift == 63 && byte > 1 {
-                return Err(Malformed("a number with more than 64 bits"));
+                return Err(Malformed("a varint has more than 64 bits"));
             }
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err(Malformed("a number without end"))
+        Err(Malformed("a varint is not terminated"))
     }
 
-    /// A count or length that must fit what follows.
+    /// Reads a count or a length, and checks that it does not exceed the number of remaining bytes.
     pub(crate) fn count(&mut self) -> Result<usize, Malformed> {
         let count = self.varint()?;
         usize::try_from(count)
             .ok()
             .filter(|count| *count <= self.rest.len())
-            .ok_or(Malformed("a count larger than what follows"))
+            .ok_or(Malformed("a count exceeds the remaining data"))
     }
 
-    /// A byte string behind its length.
+    /// Reads a length-prefixed byte string.
     pub(crate) fn bytes(&mut self) -> Result<Bytes, Malformed> {
         let length = self.count()?;
         self.take(length).map(Bytes::copy_from_slice)
@@ -96,7 +100,7 @@ impl<'a> Reader<'a> {
         let vote = match self.byte()? {
             0 => None,
             1 => Some(ReplicaId(self.varint()?)),
-            _ => return Err(Malformed("a vote that is neither absent nor present")),
+            _ => return Err(Malformed("a vote has an invalid tag")),
         };
         Ok(HardState { term, vote })
     }
@@ -128,7 +132,7 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// A byte string behind its length.
+/// Appends a length-prefixed byte string.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -166,8 +170,8 @@ const NOOP: u8 = 0;
 const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// Appends an entry with its own checksum, which covers its group and index. The same bytes stand in records and in
-/// the cold table.
+/// Appends an entry with its own checksum, which also covers its group and index. Log records and the `cold`
+/// table use this same encoding.
 pub(crate) fn put_entry(out: &mut Vec<u8>, group: GroupId, entry: &Entry) {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -190,13 +194,14 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, group: GroupId, entry: &Entry) {
     seal_entry(&mut out[start..], group, entry.id.index);
 }
 
-/// Puts the checksum into the room before an entry's bytes.
+/// Computes the checksum of an encoded entry, and writes it into the first four bytes, which are reserved for
+/// it.
 pub(crate) fn seal_entry(bytes: &mut [u8], group: GroupId, index: Index) {
     let checksum = entry_checksum(group, index, &bytes[4..]);
     bytes[..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// Reads what `put_entry` wrote, all of `bytes`.
+/// Verifies and decodes an entry that `put_entry` wrote. The entry must fill all of `bytes`.
 pub(crate) fn read_entry(group: GroupId, index: Index, bytes: &[u8]) -> Result<Entry, Malformed> {
     let mut reader = Reader::new(bytes);
     let stored = reader.u32()?;
@@ -211,11 +216,11 @@ pub(crate) fn read_entry(group: GroupId, index: Index, bytes: &[u8]) -> Result<E
         NOOP => Payload::Noop(Stamp(reader.varint()?)),
         COMMAND => Payload::Command(Stamp(reader.varint()?), Bytes::copy_from_slice(reader.rest())),
         MEMBERSHIP => Payload::Membership(Box::new(reader.membership()?)),
-        _ => return Err(Malformed("an entry of an unknown kind")),
+        _ => return Err(Malformed("an entry has an unknown kind")),
     };
     match reader.is_empty() {
         true => Ok(Entry { id, payload }),
-        false => Err(Malformed("bytes after an entry")),
+        false => Err(Malformed("an entry has trailing bytes")),
     }
 }
 
@@ -227,7 +232,7 @@ fn entry_checksum(group: GroupId, index: Index, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Checksum of a stored key and value.
+/// Returns the checksum of a stored key and its value.
 pub(crate) fn pair_checksum(key: &[u8], value: &[u8]) -> u32 {
     let mut hasher = Hasher::new();
     hasher.update(&(key.len() as u64).to_le_bytes());

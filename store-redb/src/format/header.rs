@@ -1,60 +1,66 @@
-//! One slot of the log's header, and the state's identity row, as bytes. Which slot is written when is `log/file.rs`'s business.
+//! Encodes and decodes a header slot of the log, and the identity row of the state file.
+//!
+//! `log/file.rs` decides which slot is written when.
 
 use super::codec::Malformed;
 use crate::limits::BLOCK_BYTES;
 use crate::options::{ClusterId, Identity, Options};
 use multiraft::NodeId;
 
-/// The newest format this version reads, and the one it writes.
+/// The format that this version writes, which is also the newest one that it reads.
 pub(crate) const FORMAT: u32 = 3;
 
 const MAGIC: &[u8; 8] = b"FLOTNODE";
 const CHECKED: usize = 256;
 
-/// A place in the ring, and the sequence number of the record there.
+/// An offset in the log's ring, together with the sequence number of the record at that offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// Bytes from the ring's start.
+    /// The offset from the start of the ring, in bytes.
     pub(crate) offset: u64,
-    /// Records are numbered without gaps.
+    /// The sequence number of the record. Records are numbered without gaps.
     pub(crate) sequence: u64,
 }
 
-/// What a header slot says.
+/// The header of the log, of which each of the two header slots holds a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// The newer of two valid slots has the larger one.
+    /// A counter of header writes. If both slots are valid, the one with the larger version is current.
     pub(crate) version: u64,
     pub(crate) identity: Identity,
     pub(crate) file_uuid: [u8; 16],
-    /// Starts every checksum of a record, so that bytes inside a payload can not pass for a record.
+    /// A random number that is included in every record checksum, so that bytes inside a payload cannot be
+    /// mistaken for a record.
     pub(crate) salt: u64,
-    /// Zero until the state file is complete for the first time.
+    /// The number of starts of this node. It stays zero until the state file has been completely created.
     pub(crate) incarnation: u64,
     pub(crate) segment_bytes: u64,
     pub(crate) segments: u32,
-    /// Segments filled with zeros; the ring uses only these.
+    /// The number of segments that have been filled with zeros. The ring uses only these segments.
     pub(crate) segments_ready: u32,
-    /// Where the ring began when the log was made. Recovery starts here until the first checkpoint; from then
-    /// on its place is in redb, where it changes together with what it stands for; see `IdentityRow::tail`.
+    /// The position of the first record when the log was created. Recovery starts here until the first
+    /// checkpoint.
+    ///
+    /// After that, recovery starts at `IdentityRow::tail`. That position is stored in redb, so that it
+    /// changes atomically with the checkpoint's data.
     pub(crate) first: Position,
-    /// Both files were closed, and no start followed.
+    /// Whether both files were closed cleanly and have not been opened since.
     pub(crate) is_closed: bool,
 }
 
-/// What a slot's bytes turned out to be.
+/// The result of decoding a header slot.
 #[derive(Debug)]
 pub(crate) enum Slot {
     Valid(Header),
-    /// Never written.
+    /// The slot contains only zeros, so it was never written.
     Blank,
     Damaged,
-    /// Written by a version with this newer format.
+    /// The slot was written by a newer version, in the format with this number.
     Newer(u32),
 }
 
 impl Header {
-    /// Of a new log, which begins at a state's tail.
+    /// Returns the header for a new log whose first record is the tail of `state`.
     pub(crate) fn first(state: &IdentityRow, options: &Options) -> Header {
         let segments = options.ring_bytes / options.segment_bytes;
         Header {
@@ -78,15 +84,15 @@ impl Header {
         u64::from(self.segments) * self.segment_bytes
     }
 
-    /// What the ring may use so far.
+    /// Returns the number of bytes of the ring that have been filled with zeros and can be used.
     pub(crate) fn ready_bytes(&self) -> u64 {
         u64::from(self.segments_ready) * self.segment_bytes
     }
 
-    /// A whole block.
+    /// Encodes the header as one whole block.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BLOCK_BYTES as usize);
-        out.extend_from_slice(&[0; 16]); // filled in when it is sealed
+        out.extend_from_slice(&[0; 16]); // `seal_header` fills in the magic, format and checksum
         out.extend_from_slice(&self.version.to_le_bytes());
         out.extend_from_slice(&self.identity.cluster.0);
         out.extend_from_slice(&self.identity.node.0.to_le_bytes());
@@ -110,12 +116,13 @@ impl Header {
     }
 }
 
-/// The length of redb's part of a node file, if this valid slot is of format 1.
+/// Returns the length of the redb part of a single-file store, if the valid header slot in `block` has format
+/// 1.
 pub(crate) fn format_1_state_bytes(block: &[u8]) -> Option<u64> {
     (Fields(&block[8..]).u32() == 1).then(|| Fields(&block[80..]).u64())
 }
 
-/// Puts what is fixed, and the checksum, into a block.
+/// Writes the magic number, the format and the checksum into a header block.
 pub(crate) fn seal_header(block: &mut [u8]) {
     block[..8].copy_from_slice(MAGIC);
     block[8..12].copy_from_slice(&FORMAT.to_le_bytes());
@@ -124,7 +131,7 @@ pub(crate) fn seal_header(block: &mut [u8]) {
 }
 
 impl Slot {
-    /// Reads a block.
+    /// Verifies and decodes the header slot in `block`.
     pub(crate) fn decode(block: &[u8]) -> Slot {
         if block.iter().all(|byte| *byte == 0) {
             return Slot::Blank;
@@ -144,7 +151,7 @@ impl Slot {
     }
 }
 
-/// Checksum over the slot without its checksum field.
+/// Returns the checksum of a header slot, which excludes the checksum field itself.
 fn slot_checksum(block: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&block[..12]);
@@ -152,7 +159,7 @@ fn slot_checksum(block: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Takes fixed-width fields; the caller knows that there are enough.
+/// A reader of fixed-width fields. The caller must ensure that enough bytes remain.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -180,7 +187,7 @@ impl Fields<'_> {
             file_uuid: self.array(),
             salt: self.u64(),
             incarnation: self.u64(),
-            segment_bytes: [self.u64(), self.u64()][1], // see `format_1_state_bytes`
+            segment_bytes: [self.u64(), self.u64()][1], // the first is for `format_1_state_bytes`
             segments: self.u32(),
             segments_ready: self.u32(),
             first: Position {
@@ -192,21 +199,26 @@ impl Fields<'_> {
     }
 }
 
-/// What the state file says of itself and of its log.
+/// The row in which the state file records its owner, and how far it has caught up with the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IdentityRow {
     pub(crate) identity: Identity,
     pub(crate) file_uuid: [u8; 16],
     pub(crate) salt: u64,
     pub(crate) incarnation: u64,
-    /// Every record before this one is in redb.
+    /// The position at which recovery starts to read the log. Everything that is still needed from earlier
+    /// records is in redb.
     pub(crate) tail: Position,
-    /// The rows reflect every record before this one. Between the two, an entry that the rows and the cold table do
-    /// not lead up to was replaced later, and the cold table holds the log after that.
+    /// The number of the first log record that the group rows do not reflect.
+    ///
+    /// A record between `tail` and this one may hold an entry that does not continue the log as given by the
+    /// rows and the `cold` table. Such an entry was replaced later, and the `cold` table holds the log as it
+    /// was after the replacement.
     pub(crate) reflected: u64,
-    /// Counts our transactions, from 1. Each record of the log names the last one before it, so an older state is known by them.
+    /// The number of the store's commits to the state file, counted from 1. Each log record stores the
+    /// current value, which lets recovery detect a state file that is older than the log.
     pub(crate) commits: u64,
-    /// At the last clean stop the log had every record before this one.
+    /// The number of the next log record at the last clean stop. The log must contain all earlier records.
     pub(crate) stopped_at: u64,
 }
 
@@ -218,7 +230,7 @@ pub(crate) fn has_runs(identity_row: &[u8]) -> bool {
 }
 
 impl IdentityRow {
-    /// That format counted nothing.
+    /// Returns `true` if the row was written in format 1, which did not count commits.
     pub(crate) fn is_format_1(&self) -> bool {
         self.commits == 0
     }
@@ -243,7 +255,7 @@ impl IdentityRow {
         out
     }
 
-    /// `Ok(Err(format))`: a newer format.
+    /// Decodes an identity row. Returns `Ok(Err(format))` if the row has a newer format.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Result<IdentityRow, u32>, Malformed> {
         const FORMAT_1_LENGTH: usize = 4 + 16 + 8 + 16 + 5 * 8;
         let mut fields = Fields(bytes);
@@ -252,7 +264,7 @@ impl IdentityRow {
             return Ok(Err(format));
         }
         if bytes.len() != FORMAT_1_LENGTH + if format == 1 { 0 } else { 2 * 8 } {
-            return Err(Malformed("the identity row has a wrong length"));
+            return Err(Malformed("the identity row has the wrong length"));
         }
         Ok(Ok(IdentityRow {
             identity: Identity {

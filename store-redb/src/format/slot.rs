@@ -1,31 +1,32 @@
-//! Slots: the key spaces that groups' data lives in. Their numbers are never reused, so what a dead group left behind
-//! can not show through in a new one.
+//! Defines slots, the key prefixes under which groups store their rows.
+//!
+//! A slot is never reused, so the leftover rows of a deleted group cannot appear in a new group.
 
 use super::codec::{Malformed, Reader, put_varint};
 
-/// Bytes of a slot in front of every stored key.
+/// The length of the slot prefix of every stored key.
 pub(crate) const SLOT_BYTES: usize = 12;
 
-const SHORT: Malformed = Malformed("a stored key shorter than its slot");
+const SHORT: Malformed = Malformed("a stored key is shorter than its slot prefix");
 
-/// Names one key space.
+/// The ID of a key space. It is the prefix of all stored keys in that space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot {
-    /// The incarnation of the node that made it.
+    /// The incarnation of the node when it allocated the slot.
     pub(crate) incarnation: u64,
-    /// Counts the slots of that incarnation.
+    /// The sequence number of the slot within its incarnation.
     pub(crate) counter: u32,
 }
 
 impl Slot {
-    /// The stored key of a user key.
+    /// Returns the stored key for `user_key`, which is the slot followed by the user key.
     pub(crate) fn key(self, user_key: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(SLOT_BYTES + user_key.len());
         self.put_key(user_key, &mut key);
         key
     }
 
-    /// Replaces the content of `key` with the stored key of a user key.
+    /// Replaces the content of `key` with the stored key for `user_key`.
     pub(crate) fn put_key(self, user_key: &[u8], key: &mut Vec<u8>) {
         key.clear();
         key.extend_from_slice(&self.incarnation.to_be_bytes());
@@ -33,7 +34,7 @@ impl Slot {
         key.extend_from_slice(user_key);
     }
 
-    /// The first stored key behind every key of this slot.
+    /// Returns the smallest stored key that is greater than every key in this slot.
     pub(crate) fn end(self) -> Vec<u8> {
         let counter = self
             .counter
@@ -42,7 +43,7 @@ impl Slot {
         Slot { counter, ..self }.key(&[])
     }
 
-    /// The slot of a stored key.
+    /// Returns the slot at the start of `stored_key`.
     pub(crate) fn of(stored_key: &[u8]) -> Result<Slot, Malformed> {
         let (incarnation, rest) = stored_key.split_first_chunk().ok_or(SHORT)?;
         let (counter, _) = rest.split_first_chunk().ok_or(SHORT)?;
@@ -52,7 +53,7 @@ impl Slot {
         })
     }
 
-    /// The user key of a stored key.
+    /// Returns `stored_key` without its slot prefix.
     pub(crate) fn user_key(stored_key: &[u8]) -> Result<&[u8], Malformed> {
         stored_key.get(SLOT_BYTES..).ok_or(SHORT)
     }
@@ -65,7 +66,7 @@ impl Slot {
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Slot, Malformed> {
         let incarnation = reader.varint()?;
         let counter =
-            u32::try_from(reader.varint()?).map_err(|_| Malformed("a slot counter above 32 bits"))?;
+            u32::try_from(reader.varint()?).map_err(|_| Malformed("a slot counter has more than 32 bits"))?;
         Ok(Slot { incarnation, counter })
     }
 }

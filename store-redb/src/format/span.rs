@@ -1,12 +1,15 @@
-//! Spans of user keys, and which slot each span of a group's keys lives in. Bytes only: whose they are, and when
-//! they may go, is `log/index/lifecycle.rs`'s business.
+//! Defines spans of user keys, and the mapping from the spans of a group to the slots that store them.
+//!
+//! This module only computes with keys. `log/index/lifecycle.rs` decides which group owns a span, and when
+//! its rows may be deleted.
 
 use super::codec::{Malformed, Reader, put_bytes, put_varint};
 use super::slot::Slot;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// User keys from `start` up to, not including, `end`; `None`: to the last key there can be.
+/// The user keys from `start` up to, but not including, `end`. An `end` of `None` means that there is no
+/// upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) start: Bytes,
@@ -14,7 +17,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// All keys.
+    /// Returns the span of all keys.
     pub(crate) fn whole() -> Span {
         Span {
             start: Bytes::new(),
@@ -22,7 +25,7 @@ impl Span {
         }
     }
 
-    /// `None`: no key lies between.
+    /// Returns the span from `start` to `end`, or `None` if it would be empty.
     pub(crate) fn between(start: Bytes, end: Option<Bytes>) -> Option<Span> {
         let is_empty = end.as_ref().is_some_and(|end| *end <= start);
         (!is_empty).then_some(Span { start, end })
@@ -36,7 +39,7 @@ impl Span {
         self.end.as_ref().is_none_or(|end| key < end)
     }
 
-    /// The keys in both.
+    /// Returns the keys that are in both spans, or `None` if there are none.
     pub(crate) fn overlap(&self, other: &Span) -> Option<Span> {
         let start = self.start.clone().max(other.start.clone());
         let end = match (&self.end, &other.end) {
@@ -46,18 +49,19 @@ impl Span {
         Span::between(start, end)
     }
 
-    /// The stored key in front of every key of this span in a slot.
+    /// Returns the inclusive lower bound of this span's stored keys in `slot`.
     pub(crate) fn lower(&self, slot: Slot) -> Vec<u8> {
         slot.key(&self.start)
     }
 
-    /// The stored key behind every key of this span in a slot.
+    /// Returns the exclusive upper bound of this span's stored keys in `slot`.
     pub(crate) fn upper(&self, slot: Slot) -> Vec<u8> {
         self.end.as_ref().map_or_else(|| slot.end(), |end| slot.key(end))
     }
 }
 
-/// A span of one slot: what a group owns, or what nobody does.
+/// A span of user keys within one slot. It describes rows that a group owns, or rows that no group owns any
+/// more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Piece {
     pub(crate) span: Span,
@@ -65,7 +69,7 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// What is left of these pieces when nothing of `taken` is, by slot and in order.
+    /// Returns the parts of `pieces` that overlap none of `taken`, sorted by slot and then by key.
     pub(crate) fn subtract<'a>(pieces: &[Piece], taken: impl IntoIterator<Item = &'a Piece>) -> Vec<Piece> {
         let mut by_slot: BTreeMap<Slot, (Vec<&Span>, Vec<&Span>)> = BTreeMap::new();
         for piece in pieces {
@@ -84,14 +88,16 @@ impl Piece {
     }
 }
 
-/// The keys of `spans` that are in none of `taken`, as disjoint spans in order. Each span is looked at once, however they overlap:
-/// after many splits there are thousands in one slot.
+/// Returns the keys of `spans` that are in none of `taken`, as disjoint spans in key order.
+///
+/// Each span is visited only once, however the spans overlap, because one slot can have thousands of them
+/// after many splits.
 fn difference(mut spans: Vec<&Span>, mut taken: Vec<&Span>) -> Vec<Span> {
     spans.sort_by(|one, two| one.start.cmp(&two.start));
     taken.sort_by(|one, two| one.start.cmp(&two.start));
     let mut taken = taken.into_iter().peekable();
     let mut left = Vec::new();
-    let mut decided = Some(Bytes::new()); // all keys before this one; None: all
+    let mut decided = Some(Bytes::new()); // earlier keys are done; `None` if all are
     for span in spans {
         let Some(from) = decided else { break };
         decided = span.end.clone().map(|end| end.max(from.clone()));
@@ -113,14 +119,14 @@ fn difference(mut spans: Vec<&Span>, mut taken: Vec<&Span>) -> Vec<Span> {
     left
 }
 
-/// Where a group's keys live: disjoint pieces in key order.
+/// The mapping from a group's keys to the slots that store them, as disjoint pieces in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Places {
     pieces: Vec<Piece>,
 }
 
 impl Places {
-    /// All keys in one slot.
+    /// Returns a mapping that stores all keys in `slot`.
     pub(crate) fn whole(slot: Slot) -> Places {
         let span = Span::whole();
         Places {
@@ -132,14 +138,14 @@ impl Places {
         &self.pieces
     }
 
-    /// The slot of a key; `None`: the key is not this group's.
+    /// Returns the slot that stores `key`, or `None` if the key does not belong to this group.
     pub(crate) fn slot_of(&self, key: &[u8]) -> Option<Slot> {
         let behind = self.pieces.partition_point(|piece| piece.span.start <= key);
         let piece = &self.pieces[behind.checked_sub(1)?];
         piece.span.is_before_end(key).then_some(piece.slot)
     }
 
-    /// The parts of these pieces inside a span, in key order.
+    /// Returns the parts of the pieces that lie within `span`, in key order.
     pub(crate) fn within(&self, span: &Span) -> Vec<Piece> {
         let overlap = |piece: &Piece| {
             let slot = piece.slot;
@@ -148,7 +154,7 @@ impl Places {
         self.pieces.iter().filter_map(overlap).collect()
     }
 
-    /// Everything but these spans.
+    /// Returns this mapping without the keys in `spans`.
     pub(crate) fn without(&self, spans: &[Span]) -> Places {
         let left = self.pieces.iter().flat_map(|Piece { span, slot }| {
             let left = difference(vec![span], spans.iter().collect()).into_iter();
@@ -159,7 +165,8 @@ impl Places {
         }
     }
 
-    /// The keys in `spans` are new, in a slot of their own.
+    /// Returns this mapping with the keys in `spans` reassigned to the slot `own`. Their old rows are not
+    /// part of the result.
     pub(crate) fn renewed(&self, spans: &[Span], own: Slot) -> Places {
         let mut places = self.without(spans);
         let renewed = spans.iter().cloned().map(|span| Piece { span, slot: own });
@@ -170,7 +177,8 @@ impl Places {
         places
     }
 
-    /// A group split off this one: the keys in `spans` stay where they are, all others are new, in `own`.
+    /// Returns the mapping for a group that is split off this one. The keys in `spans` keep their slots, and
+    /// all other keys map to the child's new slot `own`.
     pub(crate) fn child(&self, spans: &[Span], own: Slot) -> Places {
         let mut pieces = Places::whole(own).without(spans).pieces;
         pieces.extend(spans.iter().flat_map(|span| self.within(span)));
@@ -193,7 +201,7 @@ impl Places {
         }
     }
 
-    /// Reads what `put` wrote.
+    /// Decodes a mapping that `put` wrote.
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Places, Malformed> {
         let mut places = Places::default();
         for _ in 0..reader.count()? {
@@ -205,14 +213,14 @@ impl Places {
                 Some(Some(end)) => *end <= piece.span.start,
             };
             if !is_behind {
-                return Err(Malformed("spans that overlap"));
+                return Err(Malformed("the spans of a group overlap"));
             }
             places.pieces.push(piece);
         }
         Ok(places)
     }
 
-    /// An upper bound of what `put` appends.
+    /// Returns an upper bound of the number of bytes that `put` appends.
     pub(crate) fn bytes_bound(&self) -> usize {
         const FIXED: usize = 64;
         let bytes =
@@ -226,10 +234,10 @@ fn read_piece(reader: &mut Reader<'_>) -> Result<Piece, Malformed> {
     let end = match reader.byte()? {
         0 => None,
         1 => Some(reader.bytes()?),
-        _ => return Err(Malformed("a span's end that is neither absent nor present")),
+        _ => return Err(Malformed("the end of a span has an invalid tag")),
     };
     let slot = Slot::read(reader)?;
-    let span = Span::between(start, end).ok_or(Malformed("an empty span"))?;
+    let span = Span::between(start, end).ok_or(Malformed("a span is empty"))?;
     Ok(Piece { span, slot })
 }
 
@@ -287,7 +295,8 @@ mod tests {
         let expected = [span("", Some("b")), span("e", Some("x"))];
         assert_eq!(left, expected.map(|span| piece(span, ONE)));
     }
-    /// Every pair of spans without every other pair, over borders so few that each key can be asked for.
+    /// Subtracts every pair of spans from every other pair. The spans use so few boundaries that the test can
+    /// check each key.
     #[test]
     fn the_difference_of_spans_is_that_of_their_keys() {
         let borders = ["", "b", "c", "d"];

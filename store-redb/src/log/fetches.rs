@@ -3,23 +3,24 @@
 use multiraft::FetchRequest;
 use std::collections::VecDeque;
 
-/// A fetch that waits.
+/// A queued request to read old log entries from disk.
 #[derive(Debug)]
 pub(crate) struct PendingFetch {
     pub(crate) worker: usize,
-    /// It sees everything its worker submitted before: so many batches.
+    /// The number of batches that the worker had submitted before this request. The request waits until all
+    /// of them are durable, so that it sees their entries.
     pub(crate) after: u64,
     pub(crate) request: FetchRequest,
 }
 
-/// Fetches that wait, oldest first.
+/// The queued requests to read old log entries, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     pub(crate) asked: VecDeque<PendingFetch>,
 }
 
 impl Fetches {
-    /// Somebody waits for entries.
+    /// Returns `true` if any request for entries is queued.
     pub(crate) fn are_asked(&self) -> bool {
         !self.asked.is_empty()
     }

@@ -1,5 +1,7 @@
-//! The log file: two slots of the header, and behind them the ring. It knows where things lie and in which order they become durable;
-//! not what records mean.
+//! Reads and writes the log file, which consists of two header slots followed by the ring.
+//!
+//! This module defines the offsets in the file, and the order in which writes become durable. It does not
+//! interpret records.
 
 use crate::disk::Disk;
 use crate::disk::guard::GuardedDisk;
@@ -11,33 +13,37 @@ use std::io;
 use std::ops::Range;
 use std::sync::Mutex;
 
-/// The log of one node.
+/// The log file of a node.
 #[derive(Debug)]
 pub(crate) struct LogFile {
     disk: GuardedDisk,
-    /// As last made durable.
+    /// The header as it was last made durable.
     header: Mutex<Header>,
 }
 
 impl LogFile {
-    /// A log whose header was read.
+    /// Opens an existing log whose `header` has already been read. Fails if the file is shorter than the
+    /// header states.
     pub(crate) fn open(disk: GuardedDisk, header: Header) -> Result<LogFile, OpenError> {
         let (found, needed) = (length_of(&disk)?, RING_AT + header.ring_bytes());
         if found < needed {
-            let what = format!("the log is cut short: it has {found} of its {needed} bytes");
+            let what = format!("the log is cut short: it has {found} bytes, but should have {needed}");
             return Err(OpenError::Corrupt(what));
         }
         let header = Mutex::new(header);
         Ok(LogFile { disk, header })
     }
 
-    /// Makes a log that begins with these parts of another one's ring. The header comes last: until then, the file counts as none.
+    /// Creates a log on `disk`. If `from` is given, copies those ranges of another log's ring to the start of
+    /// the new ring.
+    ///
+    /// The header is written last, so an incomplete file is not recognized as a log.
     pub(crate) fn create(
         disk: GuardedDisk,
         header: Header,
         from: Option<(&LogFile, [Range<u64>; 2])>,
     ) -> Result<LogFile, OpenError> {
-        let failed = |source| io_error("make the log", source);
+        let failed = |source| io_error("create the log", source);
         disk.set_len(0).and_then(|()| disk.sync()).map_err(failed)?;
         check_space(&disk, header.ring_bytes())?;
         let length = RING_AT + header.ring_bytes();
@@ -56,19 +62,21 @@ impl LogFile {
         });
         let log = LogFile { disk, header };
         log.update(|_| {}).map_err(failed)?;
-        // Where the file system allocates nothing ahead, zeros take the space.
+        // If the file system cannot preallocate, reserve the space by filling all segments with zeros.
         while !is_allocated && log.header().segments_ready < log.header().segments {
             log.fill_segment(&|| false).map_err(failed)?;
         }
         Ok(log)
     }
 
-    /// Takes the space of the holes that a copy may have, if there is any: a full disk keeps no node from starting.
+    /// Allocates disk space for any holes in the file, which a copied log may have. Ignores a failure,
+    /// because a full disk must not keep a node from starting.
     pub(crate) fn allocate(&self) {
         let _ = self.disk.allocate(0..RING_AT + self.header().ring_bytes());
     }
 
-    /// Records do not say where they lie. Returns how many bytes they are.
+    /// Copies `parts` of this ring to the start of the ring on `to`, and returns the number of bytes copied.
+    /// Records can be moved because they do not contain their own offsets.
     fn copy(&self, parts: [Range<u64>; 2], to: &dyn Disk) -> io::Result<u64> {
         let (mut buffer, mut copied) = (vec![0; FILL_BYTES], 0);
         for (offset, length) in parts.into_iter().flat_map(pieces) {
@@ -79,7 +87,7 @@ impl LogFile {
         Ok(copied)
     }
 
-    /// Changes the header durably.
+    /// Applies `change` to the header, and writes the result durably.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Header)) -> io::Result<()> {
         let mut header = lock(&self.header);
         let mut next = header.clone();
@@ -89,7 +97,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// The header as last made durable.
+    /// Returns the header as it was last made durable.
     pub(crate) fn header(&self) -> Header {
         lock(&self.header).clone()
     }
@@ -99,37 +107,45 @@ impl LogFile {
         self.disk.write_durable(RING_AT + offset, record)
     }
 
-    /// Reads a piece of the ring.
+    /// Fills `out` from `offset` in the ring.
     pub(crate) fn read_ring(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_at(RING_AT + offset, out)
     }
 
-    /// Reads a piece of the ring as the medium has it.
+    /// Fills `out` from `offset` in the ring, bypassing the page cache.
     pub(crate) fn read_stored_ring(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.disk.read_stored(RING_AT + offset, out)
     }
 
-    /// Fills the next segment with zeros, and lets the ring use it: a durable write to blocks that were only allocated waits for the
-    /// file system's journal, too. Returns the ring's bytes that are ready now; `None`: it `is_needless` by now.
+    /// Fills the next segment with zeros, and records in the header that the ring may use it. Returns the new
+    /// usable size of the ring, or `None` if `is_needless` cancelled the work.
+    ///
+    /// Preallocating the segment is not enough, because a durable write to blocks that were never written
+    /// also waits for the file system's journal.
     pub(crate) fn fill_segment(&self, is_needless: &dyn Fn() -> bool) -> io::Result<Option<u64>> {
         let header = self.header();
-        assert!(header.ready_bytes() < header.ring_bytes(), "the ring is whole");
+        assert!(
+            header.ready_bytes() < header.ring_bytes(),
+            "the ring has a segment left to fill"
+        );
         let segment = header.ready_bytes()..header.ready_bytes() + header.segment_bytes;
         let zeros = vec![0; FILL_BYTES];
         for (offset, length) in pieces(segment.clone()) {
             if is_needless() {
                 return Ok(None);
             }
-            // Piece by piece to the medium: the log's next write stands behind one piece, not behind a segment.
+            // Make each piece durable separately, so that the next log write waits for one piece instead of a
+            // whole segment.
             self.write_ring(offset, &zeros[..length])?;
         }
-        // Written in large pieces, the segment may sit in large folios, which make small writes slow.
+        // Drop the segment from the page cache. The large writes may have left it in large folios, which make
+        // small writes slow.
         self.disk.forget(RING_AT + segment.start..RING_AT + segment.end);
         self.update(|header| header.segments_ready += 1)?;
         Ok(Some(segment.end))
     }
 
-    /// Which of the header's two slots do not say what was written last.
+    /// Returns the numbers of the header slots that do not match the header that was last written.
     pub(crate) fn decayed_slots(&self) -> io::Result<Vec<u64>> {
         let header = lock(&self.header);
         let slots = read_slots(&self.disk, 0)?.map(|block| Slot::decode(&block));
@@ -138,14 +154,14 @@ impl LogFile {
         Ok(decayed.map(|(number, _)| number).collect())
     }
 
-    /// Writes a slot of the header again.
+    /// Rewrites the header slot with this `number` from the header in memory.
     pub(crate) fn repair_slot(&self, number: u64) -> io::Result<()> {
         let header = lock(&self.header);
         self.disk.write_durable(number * BLOCK_BYTES, &header.encode())
     }
 }
 
-/// Offsets and lengths, of `FILL_BYTES` at most.
+/// Splits `range` into pieces of at most `FILL_BYTES`, and returns the offset and the length of each.
 fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
     let end = range.end;
     let piece = move |offset: u64| (offset, (end - offset).min(FILL_BYTES as u64) as usize);
@@ -157,11 +173,11 @@ pub(crate) fn length_of(disk: &dyn Disk) -> Result<u64, OpenError> {
     length.map_err(|source| io_error("read a file's length", source))
 }
 
-/// A new log needs space for its whole ring.
+/// Checks that `disk` has enough free space for a new log with a ring of `ring_bytes`.
 pub(crate) fn check_space(disk: &dyn Disk, ring_bytes: u64) -> Result<(), OpenError> {
     let space = disk.space();
     let free = space
-        .map_err(|source| io_error("look for free disk space", source))?
+        .map_err(|source| io_error("query the free disk space for the log", source))?
         .free;
     let needed = ring_bytes + NEED_BYTES_FIXED;
     match free >= needed {
@@ -170,8 +186,11 @@ pub(crate) fn check_space(disk: &dyn Disk, ring_bytes: u64) -> Result<(), OpenEr
     }
 }
 
-/// Writes the next version of a header to both slots at `at`, the older one first. When one of them decays, the other says the same; a
-/// crash leaves at least one of them whole.
+/// Increments the version of `header`, and writes it durably to both slots at offset `at`, the older slot
+/// first.
+///
+/// A crash therefore leaves at least one slot intact. If one slot is damaged later, the other has the same
+/// content.
 pub(crate) fn write_header(disk: &dyn Disk, at: u64, header: &mut Header) -> io::Result<()> {
     header.version += 1;
     let block = header.encode();
@@ -179,7 +198,8 @@ pub(crate) fn write_header(disk: &dyn Disk, at: u64, header: &mut Header) -> io:
     (slots.into_iter()).try_for_each(|slot| disk.write_durable(at + slot * BLOCK_BYTES, &block))
 }
 
-/// Both slots at `at`, as the medium has them; zeros where the file ends before.
+/// Reads both header slots at offset `at`, bypassing the page cache. Bytes beyond the end of the file are
+/// returned as zeros.
 pub(crate) fn read_slots(disk: &dyn Disk, at: u64) -> io::Result<[Vec<u8>; 2]> {
     let mut first = vec![0; 2 * BLOCK_BYTES as usize];
     let length = disk.bytes()?.saturating_sub(at).min(2 * BLOCK_BYTES);
@@ -190,7 +210,8 @@ pub(crate) fn read_slots(disk: &dyn Disk, at: u64) -> io::Result<[Vec<u8>; 2]> {
     Ok([first, second])
 }
 
-/// The newer of the valid slots at `at`, with its bytes. `None`: none was ever written.
+/// Returns the newest valid header at offset `at`, together with the bytes of its slot. Returns `None` if no
+/// header was ever written.
 pub(crate) fn read_header(disk: &dyn Disk, at: u64) -> Result<Option<(Header, Vec<u8>)>, OpenError> {
     let (mut valid, mut is_blank) = (Vec::new(), true);
     for block in read_slots(disk, at).map_err(|source| io_error("read the log's header", source))? {

@@ -29,26 +29,26 @@ use ring::{Ring, RingState};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Condvar, Mutex};
 
-/// The log of an open store. Its locks are taken in the order of the fields.
+/// The log of an open store. Its locks must be taken in the order of the fields.
 pub(crate) struct Log {
     pub(crate) file: LogFile,
-    /// The random number with which every checksum of a record starts.
+    /// The random number that is included in every record checksum.
     pub(crate) salt: u64,
-    /// Held while a record is taken from the queue, written and acknowledged: records keep their order.
+    /// Held while a record is taken from the queue, written and acknowledged, so that records stay in order.
     pub(crate) writing: Mutex<()>,
     pub(crate) queue: Mutex<Queue>,
-    /// A batch waits, or the store stops.
+    /// Notified when a batch is queued, or when the store stops.
     pub(crate) work: Condvar,
     pub(crate) fetches: Mutex<Fetches>,
-    /// A fetch may have become possible, or the store stops.
+    /// Notified when a queued fetch may have become ready, or when the store stops.
     pub(crate) fetch_work: Condvar,
     pub(crate) index: Mutex<LogIndex>,
-    /// Held while a segment is filled.
+    /// Held while a ring segment is being filled with zeros.
     pub(crate) filling: Mutex<()>,
     pub(crate) ring: Mutex<RingState>,
-    /// Room was released, or the ring wants to grow, or the store stops.
+    /// Notified when ring space is released, when the ring needs another segment, or when the store stops.
     pub(crate) ring_changed: Condvar,
-    /// Batches of each worker acknowledged so far.
+    /// The number of acknowledged batches of each worker.
     pub(crate) acknowledged: Vec<AtomicU64>,
 }
 

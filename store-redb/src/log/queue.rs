@@ -7,19 +7,19 @@ use multiraft::GroupWrite;
 use std::collections::VecDeque;
 use std::time::Instant;
 
-/// Records that gather or wait to be written.
+/// The log records that wait to be written, including the one that still collects batches.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// The last one gathers; the others are sealed.
+    /// The queued records, oldest first. Only the last one accepts new batches.
     pub(crate) records: VecDeque<Record>,
     spare: Vec<Record>,
-    /// The last record takes nothing more.
+    /// Whether the last record is closed to new batches.
     is_sealed: bool,
-    /// Batches of each worker so far.
+    /// The number of batches that each worker has submitted.
     pub(crate) submitted: Vec<u64>,
-    /// Ring bytes of the record that is being placed and written.
+    /// The ring space of the record that was taken from the queue and is being written, in bytes.
     placing: u64,
-    /// Since when a batch has waited without any record becoming durable.
+    /// The time since which a batch has been waiting without any record becoming durable.
     pub(crate) waiting_since: Option<Instant>,
 }
 
@@ -39,31 +39,31 @@ impl Queue {
         self.records.is_empty()
     }
 
-    /// Ring bytes that everything queued will take.
+    /// Returns the ring space that the queued records and the record being written will take, in bytes.
     pub(crate) fn ring_bytes(&self) -> u64 {
         let queued = self.records.iter().map(|record| ring_bytes(record.bytes.len()));
         self.placing + queued.sum::<u64>()
     }
 
-    /// See `Store::seal`.
+    /// Closes the last record, so that later batches go into a new one.
     pub(crate) fn seal(&mut self) {
         self.is_sealed = !self.records.is_empty();
     }
 
-    /// Takes the oldest record out.
+    /// Removes and returns the oldest record, which the caller then writes.
     pub(crate) fn take(&mut self) -> Option<Record> {
         let record = self.records.pop_front()?;
         self.placing = ring_bytes(record.bytes.len());
         Some(record)
     }
 
-    /// There was no room for it.
+    /// Puts `record` back at the front of the queue, because the ring had no space for it.
     pub(crate) fn put_back(&mut self, record: Record) {
         self.placing = 0;
         self.records.push_front(record);
     }
 
-    /// The record that gathers.
+    /// Returns the record that accepts new ops. Starts a new record if the last one is sealed or full.
     fn gathering(&mut self) -> &mut Record {
         let last = self.records.back();
         if self.is_sealed || last.is_none_or(|record| record.bytes.len() >= RECORD_BYTES_SOFT) {
@@ -80,7 +80,8 @@ impl Queue {
         self.records.back_mut().expect("pushed above")
     }
 
-    /// The record that holds what was put last; a new one when nothing waits.
+    /// Returns the record that holds the most recently added op. Starts a new record if the queue is empty or
+    /// sealed.
     pub(crate) fn last(&mut self) -> &mut Record {
         if self.records.is_empty() || self.is_sealed {
             self.begin();
@@ -96,8 +97,10 @@ impl Queue {
         record.put_event(event);
     }
 
-    /// A write that does not fit into one record goes on in the next: a prefix of an unacknowledged write that
-    /// survives a crash does no harm, its commit mark goes with the last part.
+    /// Appends `write`, and splits it over several records if it does not fit into one.
+    ///
+    /// A crash may preserve only the first parts. That is harmless, because the write is not acknowledged yet
+    /// and its commit index is in the last part.
     pub(crate) fn put_write(&mut self, write: &GroupWrite, bytes_max: usize) {
         let mut done = 0;
         loop {
@@ -128,7 +131,7 @@ impl Queue {
     }
 }
 
-/// What a record takes in the ring: whole blocks.
+/// Returns the ring space that a record of `bytes` takes, which is a whole number of blocks.
 pub(crate) fn ring_bytes(bytes: usize) -> u64 {
     (bytes as u64).next_multiple_of(BLOCK_BYTES)
 }

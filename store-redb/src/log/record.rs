@@ -1,5 +1,9 @@
-//! One group commit as bytes: gathers the batches of all workers into a record, and takes records apart again.
-//! Where a record lies and when it is durable is not known here.
+//! Encodes and decodes log records.
+//!
+//! A record holds one group commit, which consists of the waiting batches of all workers. Its payload is a
+//! sequence of *ops*. An op is a write to a group's log, a replica creation (birth), a snapshot install or a
+//! tombstone. This module does not decide where a record is placed or when it is durable. `DESIGN.md` shows
+//! the layout.
 
 use crate::format::codec::{
     Malformed, Reader, put_bytes, put_entry, put_entry_id, put_hard_state, put_membership, put_varint,
@@ -14,13 +18,13 @@ use multiraft::{
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes before the payload.
+/// The length of a record's header, which precedes the payload.
 pub(crate) const HEADER_BYTES: usize = 48;
 
-/// An upper bound of what a record with a single entry holds beside the entry's payload.
+/// An upper bound of the size of a record with a single entry, excluding the entry's payload.
 pub(crate) const RECORD_OVERHEAD_MAX: usize = HEADER_BYTES + OP_BYTES_MAX + ENTRY_BYTES_FIXED;
 
-/// An upper bound of what an entry takes beside its payload.
+/// An upper bound of the encoded size of an entry, excluding its payload.
 const ENTRY_BYTES_FIXED: usize = 64;
 
 const MAGIC: &[u8; 4] = b"FLR1";
@@ -35,56 +39,57 @@ const OP_TOMBSTONE: u8 = 4;
 const HAS_HARD_STATE: u8 = 1;
 const HAS_ENTRIES: u8 = 2;
 
-/// More than any op needs besides its entries, memberships and descriptors.
+/// An upper bound of the encoded size of any op, excluding its entries, memberships and descriptors.
 const OP_BYTES_MAX: usize = 96;
 
-/// Where an entry's bytes lie.
+/// The location of an encoded entry within a record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlacedEntry {
     pub(crate) id: EntryId,
-    /// From the record's start.
+    /// The offset of the entry from the start of the record.
     pub(crate) offset: u32,
     pub(crate) length: u32,
 }
 
-/// What one group's write changes, once durable.
+/// The changes that one group's write makes to the log index once its record is durable.
 #[derive(Debug)]
 pub(crate) struct PlacedWrite {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) commit: Index,
-    /// In `Record::entries`.
+    /// The positions of the write's entries in `Record::entries`.
     pub(crate) entries: Range<usize>,
     pub(crate) memberships: Vec<(Index, Membership)>,
 }
 
-/// Names one op of the log, for the file's life.
+/// The ID of an op in the log. It is unique for the lifetime of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OpId {
-    /// The record's number.
+    /// The sequence number of the op's record.
     pub(crate) sequence: u64,
-    /// Counts the record's ops.
+    /// The position of the op within its record, counted from 0.
     pub(crate) number: u32,
 }
 
-/// A replica that begins to exist, and where its data will live.
+/// The creation of a replica, together with the slots that will store its data.
 #[derive(Clone, Debug)]
 pub(crate) struct BirthEvent {
     pub(crate) birth: Birth,
     pub(crate) places: Arc<Places>,
 }
 
-/// A snapshot that takes a replica's place, and where its rows were staged.
+/// The install of a snapshot that replaces a replica's state, together with the slots in which its rows were
+/// staged.
 #[derive(Clone, Debug)]
 pub(crate) struct InstallEvent {
     pub(crate) install: Install,
     pub(crate) places: Arc<Places>,
-    /// Who hears about it; not stored.
+    /// The worker that receives the completion of the install. This field is not stored.
     pub(crate) worker: usize,
 }
 
-/// An event in a replica's lifecycle; it counts once its record is durable.
+/// An event in a replica's lifecycle. It takes effect once its record is durable.
 #[derive(Debug)]
 pub(crate) enum Event {
     Born(BirthEvent),
@@ -92,15 +97,15 @@ pub(crate) enum Event {
     Removed(Tombstone),
 }
 
-/// What a record changes once it is durable, in the order of its ops.
+/// The change that one op makes to the log index once its record is durable.
 #[derive(Debug)]
 pub(crate) enum Change {
-    /// The op with this number.
+    /// A lifecycle event, with the position of its op in the record.
     Event(u32, Box<Event>),
     Write(PlacedWrite),
 }
 
-/// What a worker hears once its batch is durable.
+/// The acknowledgement that a worker receives once its batch is durable.
 #[derive(Debug)]
 pub(crate) struct Acknowledgement {
     pub(crate) worker: usize,
@@ -109,22 +114,23 @@ pub(crate) struct Acknowledgement {
     pub(crate) then_send: Vec<Outgoing>,
 }
 
-/// A record while it gathers batches.
+/// A log record in memory, to which batches are appended until it is written.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
-    /// Room for the header, then the payload.
+    /// The encoded record. The space for the header is reserved at the start, and the payload follows.
     pub(crate) bytes: Vec<u8>,
-    /// Ops so far.
+    /// The number of ops in the record.
     ops: u32,
     pub(crate) changes: Vec<Change>,
     pub(crate) entries: Vec<PlacedEntry>,
     pub(crate) acknowledgements: Vec<Acknowledgement>,
-    /// What workers hear once it is durable, before the acknowledgements.
+    /// The completions that are delivered once the record is durable, before its acknowledgements. Each is
+    /// paired with its worker.
     pub(crate) told: Vec<(usize, Completion)>,
 }
 
 impl Record {
-    /// Makes an emptied record ready for gathering.
+    /// Prepares an empty record to accept ops, by reserving space for the header.
     pub(crate) fn start(&mut self) {
         assert!(
             self.acknowledgements.is_empty() && self.changes.is_empty(),
@@ -134,7 +140,7 @@ impl Record {
         self.bytes.resize(HEADER_BYTES, 0);
     }
 
-    /// Forgets everything but the buffers.
+    /// Clears the record, but keeps its buffers for reuse.
     pub(crate) fn empty(&mut self) {
         self.bytes.clear();
         self.ops = 0;
@@ -143,12 +149,12 @@ impl Record {
         self.acknowledgements.clear();
     }
 
-    /// True before the first op.
+    /// Returns `true` if the record has no ops yet.
     pub(crate) fn has_no_payload(&self) -> bool {
         self.bytes.len() == HEADER_BYTES
     }
 
-    /// Births, installs and tombstones in it.
+    /// Returns the number of replica creations, snapshot installs and tombstones in the record.
     pub(crate) fn events(&self) -> usize {
         let events = self.changes.iter();
         events
@@ -156,7 +162,7 @@ impl Record {
             .count()
     }
 
-    /// Appends what happens to a group's existence.
+    /// Appends a replica creation, a snapshot install or a tombstone.
     pub(crate) fn put_event(&mut self, event: Event) {
         let out = &mut self.bytes;
         match &event {
@@ -173,8 +179,11 @@ impl Record {
         self.ops - 1
     }
 
-    /// Appends what fits of a write, from its `from`th entry on, into a record of at most `bytes_max` bytes, and
-    /// returns the number of entries taken. The hard state goes with the first part, the commit mark with the last.
+    /// Appends as many entries of `write` as fit into a record of `bytes_max` bytes, starting at position
+    /// `from`. Returns the number of entries appended, or `None` if nothing fits.
+    ///
+    /// If the write is split over several records, its hard state goes into the first part and its commit
+    /// index into the last.
     pub(crate) fn put_write(&mut self, write: &GroupWrite, from: usize, bytes_max: usize) -> Option<usize> {
         let rest = &write.entries[from..];
         let taken = self.entries_that_fit(rest, bytes_max)?;
@@ -202,7 +211,7 @@ impl Record {
         Some(taken)
     }
 
-    /// `None`: not even a part of the write fits; it needs a new record.
+    /// Returns how many of `entries` fit into this record, or `None` if the write must start in a new record.
     fn entries_that_fit(&self, entries: &[Entry], bytes_max: usize) -> Option<usize> {
         let mut length = self.bytes.len() + OP_BYTES_MAX;
         let mut taken = 0;
@@ -265,7 +274,7 @@ impl Record {
         });
     }
 
-    /// Writes the header and the padding; `bytes` is then what goes to the disk.
+    /// Writes the header and adds the padding. Afterwards, `bytes` is ready to be written to the disk.
     pub(crate) fn finish(&mut self, salt: u64, incarnation: u64, sequence: u64, commits: u64) {
         let header = RecordHeader {
             sequence,
@@ -281,7 +290,7 @@ impl Record {
     }
 }
 
-/// An upper bound of what an entry takes in a record.
+/// Returns an upper bound of the encoded size of `entry` in a record.
 fn entry_bytes_bound(entry: &Entry) -> usize {
     const PER_REPLICA: usize = 64;
     ENTRY_BYTES_FIXED
@@ -331,7 +340,7 @@ fn put_tombstone(out: &mut Vec<u8>, tombstone: &Tombstone) {
 }
 
 impl Event {
-    /// An upper bound of what it takes in a record.
+    /// Returns an upper bound of the encoded size of this event in a record.
     pub(crate) fn bytes_bound(&self) -> usize {
         const PER_REPLICA: usize = 64;
         OP_BYTES_MAX
@@ -348,14 +357,14 @@ impl Event {
     }
 }
 
-/// What stands before a record's payload.
+/// The header of a log record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     pub(crate) sequence: u64,
     pub(crate) incarnation: u64,
     pub(crate) payload_bytes: u32,
     payload_checksum: u32,
-    /// The state file had so many commits when this was written; see `Remembered::commits`.
+    /// The number of commits of the state file when the record was written. See `IdentityRow::commits`.
     pub(crate) commits: u64,
 }
 
@@ -371,7 +380,8 @@ impl RecordHeader {
         out
     }
 
-    /// `None`: no record begins here.
+    /// Verifies and decodes the record header at the start of `block`. Returns `None` if there is no valid
+    /// header.
     pub(crate) fn decode(block: &[u8], salt: u64) -> Option<RecordHeader> {
         if block.get(..4)? != MAGIC {
             return None;
@@ -395,18 +405,18 @@ impl RecordHeader {
         })
     }
 
-    /// True when the payload is the one that was written with this header.
+    /// Returns `true` if `payload` has the length and the checksum that this header states.
     pub(crate) fn matches(&self, payload: &[u8], salt: u64) -> bool {
         payload.len() == self.payload_bytes as usize && salted(salt, payload) == self.payload_checksum
     }
 
-    /// Bytes in the ring, padding included.
+    /// Returns the size of the record in the ring, including the header and the padding.
     pub(crate) fn record_bytes(&self) -> u64 {
         (HEADER_BYTES as u64 + u64::from(self.payload_bytes)).next_multiple_of(BLOCK_BYTES)
     }
 }
 
-/// Puts what is fixed, and the checksum, into a header.
+/// Writes the magic number and the checksum into an encoded record header.
 pub(crate) fn seal_record_header(header: &mut [u8], salt: u64) {
     header[..CHECKSUM_AT].copy_from_slice(MAGIC);
     let checksum = salted(salt, &header[CHECKED_FROM..HEADER_BYTES]);
@@ -420,25 +430,25 @@ fn salted(salt: u64, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// One op of a payload.
+/// A decoded op from the payload of a record.
 #[derive(Debug)]
 pub(crate) enum Op<'a> {
     Event(Event),
     Write(ParsedWrite<'a>),
 }
 
-/// One group's write as found in a record.
+/// One group's write, as decoded from a record.
 #[derive(Debug)]
 pub(crate) struct ParsedWrite<'a> {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) commit: Index,
-    /// Index, offset from the record's start, bytes.
+    /// The log index of each entry, its offset from the start of the record, and its encoded bytes.
     pub(crate) entries: Vec<(Index, u32, &'a [u8])>,
 }
 
-/// Takes a payload apart.
+/// Decodes the ops in the payload of a record.
 pub(crate) fn parse(payload: &[u8]) -> Result<Vec<Op<'_>>, Malformed> {
     let mut reader = Reader::new(payload);
     let mut ops = Vec::new();
@@ -448,7 +458,7 @@ pub(crate) fn parse(payload: &[u8]) -> Result<Vec<Op<'_>>, Malformed> {
             OP_WRITE => Op::Write(parse_write(&mut reader)?),
             OP_INSTALL => Op::Event(Event::Installed(parse_install(&mut reader)?)),
             OP_TOMBSTONE => Op::Event(Event::Removed(parse_tombstone(&mut reader)?)),
-            _ => return Err(Malformed("an op of an unknown kind")),
+            _ => return Err(Malformed("a log record has an op of an unknown kind")),
         });
     }
     Ok(ops)
@@ -477,11 +487,12 @@ fn parse_split(reader: &mut Reader<'_>) -> Result<Option<Split>, Malformed> {
             at: Index(reader.varint()?),
             hard_state: reader.hard_state()?,
         })),
-        _ => Err(Malformed("a parent that is neither absent nor present")),
+        _ => Err(Malformed("the parent of a new replica has an invalid tag")),
     }
 }
 
-/// Who asked for it, and under which name, was never stored.
+/// Decodes a snapshot install. The worker, the replica instance and the staging ID are not stored, so they
+/// are set to 0.
 fn parse_install(reader: &mut Reader<'_>) -> Result<InstallEvent, Malformed> {
     let group = GroupId(reader.varint()?);
     let replica = ReplicaId(reader.varint()?);
@@ -524,12 +535,13 @@ fn parse_write<'a>(reader: &mut Reader<'a>) -> Result<ParsedWrite<'a>, Malformed
         let first = reader.varint()?;
         for number in 0..reader.count()? {
             let length = reader.u32()?;
-            let offset = u32::try_from(HEADER_BYTES + reader.offset()).map_err(|_| Malformed("too long"))?;
+            let offset = u32::try_from(HEADER_BYTES + reader.offset())
+                .map_err(|_| Malformed("a log record is too long"))?;
             entries.push((
                 Index(
                     first
                         .checked_add(number as u64)
-                        .ok_or(Malformed("an index too far"))?,
+                        .ok_or(Malformed("the index of an entry has more than 64 bits"))?,
                 ),
                 offset,
                 reader.take(length as usize)?,

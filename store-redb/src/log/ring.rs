@@ -1,22 +1,28 @@
-//! Where in the ring a record goes, and which part of the ring is live: arithmetic only, no I/O.
+//! Computes where in the ring a record goes, and which part of the ring is in use. This module does no I/O.
+//!
+//! New records are appended at the *head*, and checkpoints free old records by advancing the *tail*. A record
+//! is never split. If it does not fit before the end of the ring, the head wraps around and a new *lap*
+//! starts at offset 0.
 
 use crate::format::header::Position;
 use crate::limits::{BLOCK_BYTES, RESERVE_SHARE};
 use std::ops::Range;
 
-/// What `Ring::place` found.
+/// The result of `Ring::place`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The record goes there.
+    /// The record goes at this offset in the ring.
     At(u64),
-    /// The ring must first get another segment.
+    /// The record does not fit until another segment has been filled with zeros.
     Grow,
-    /// There is no room until a checkpoint releases some.
+    /// The record does not fit until a checkpoint releases space.
     Full,
 }
 
-/// The live part of the ring. It runs from `tail` to `head`, or, when wrapped, from `tail` to `lap_end` and on from 0
-/// to `head`. Records are contiguous: what a record did not fit into before the wrap is not used.
+/// Tracks the part of the ring that is in use.
+///
+/// That part extends from `tail` to `head`. After a wrap, it extends from `tail` to `lap_end`, and continues
+/// from 0 to `head`. Records are contiguous, so the space after `lap_end` stays unused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ring {
     capacity: u64,
@@ -27,7 +33,8 @@ pub(crate) struct Ring {
 }
 
 impl Ring {
-    /// A ring whose live part is empty, at `at`. `ready` of its `capacity` bytes are usable.
+    /// Returns an empty ring with its head and tail at offset `at`. Only the first `ready` of its `capacity`
+    /// bytes are usable.
     pub(crate) fn new(capacity: u64, ready: u64, at: u64) -> Ring {
         assert!(at <= ready && ready <= capacity, "{at} <= {ready} <= {capacity}");
         Ring {
@@ -39,10 +46,11 @@ impl Ring {
         }
     }
 
-    /// Takes room for a record of `length` bytes at the head.
+    /// Reserves space for a record of `length` bytes at the head, if it fits.
     pub(crate) fn place(&mut self, length: u64) -> Place {
         if self.lap_end.is_some() {
-            // Never up to the tail exactly: head == tail means empty.
+            // The head must never catch up with the tail, because `head == tail` means that the ring is
+            // empty.
             return match self.head + length < self.tail {
                 true => self.take(length),
                 false => Place::Full,
@@ -60,7 +68,8 @@ impl Ring {
         }
     }
 
-    /// Where the record found by recovery at `offset` belongs: the same moves as `place` made.
+    /// Advances the head past a record that recovery found at `offset`, as `place` did when the record was
+    /// written.
     pub(crate) fn replay(&mut self, offset: u64, length: u64) {
         if offset != self.head {
             assert!(
@@ -79,7 +88,8 @@ impl Ring {
         );
     }
 
-    /// Gives back everything before `to`, which was the head at some time since the tail was there.
+    /// Frees all space before offset `to`, which must be an earlier position of the head that the tail has
+    /// not passed.
     pub(crate) fn release(&mut self, to: u64) {
         match self.lap_end {
             Some(lap_end) if (self.tail..lap_end).contains(&to) => self.tail = to,
@@ -95,7 +105,7 @@ impl Ring {
         }
     }
 
-    /// Another segment can be used: `ready` bytes are now.
+    /// Increases the usable size of the ring to `ready` bytes, after another segment has been filled.
     pub(crate) fn grow(&mut self, ready: u64) {
         assert!(
             ready <= self.capacity && ready > self.ready,
@@ -106,12 +116,13 @@ impl Ring {
         self.ready = ready;
     }
 
-    /// True when the head nears the last ready segment's end and will want another one soon.
+    /// Returns `true` if the head is within half a segment of the end of the usable space, and the ring can
+    /// still grow.
     pub(crate) fn grows_soon(&self, segment_bytes: u64) -> bool {
         self.lap_end.is_none() && self.ready < self.capacity && self.ready - self.head < segment_bytes / 2
     }
 
-    /// Bytes between tail and head, the unused end of a lap included.
+    /// Returns the number of bytes in the records between the tail and the head.
     pub(crate) fn used(&self) -> u64 {
         match self.lap_end {
             None => self.head - self.tail,
@@ -119,7 +130,8 @@ impl Ring {
         }
     }
 
-    /// Where the live records lie, in their order.
+    /// Returns the byte ranges of the records in use, oldest first. The second range is empty unless the ring
+    /// has wrapped.
     pub(crate) fn live(&self) -> [Range<u64>; 2] {
         match self.lap_end {
             None => [self.tail..self.head, 0..0],
@@ -139,8 +151,11 @@ impl Ring {
         self.head
     }
 
-    /// Bytes of records that certainly find a place before anything is released, the reserve kept free. No record is
-    /// longer than `record_bytes_max`: so much may stay unused at the lap's end.
+    /// Returns the number of bytes of records that are guaranteed to fit without a release and without using
+    /// the reserve.
+    ///
+    /// `record_bytes_max` is the size of the largest record. Up to that much space may stay unused at the end
+    /// of a lap.
     pub(crate) fn room(&self, record_bytes_max: u64) -> u64 {
         let free = match self.lap_end {
             Some(_) => (self.tail - self.head).saturating_sub(BLOCK_BYTES),
@@ -152,12 +167,14 @@ impl Ring {
         free.saturating_sub(self.reserve())
     }
 
-    /// The part that is kept for hard states and the like.
+    /// Returns the number of bytes that are reserved for hard states and other writes that cannot be
+    /// rejected.
     pub(crate) fn reserve(&self) -> u64 {
         self.capacity / RESERVE_SHARE
     }
 
-    /// Goes on at the ring's start. When nothing is live before, the tail goes there too: else the head could pass it.
+    /// Moves the head to the start of the ring. If the ring is empty, moves the tail there too, because the
+    /// head could otherwise overtake it.
     fn restart(&mut self) {
         if self.lap_end.is_none() && self.tail == self.head {
             (self.tail, self.head) = (0, 0);
@@ -178,12 +195,12 @@ impl Ring {
     }
 }
 
-/// The ring, and how often room was released in it.
+/// The ring, together with its tail position and the number of times that space was released.
 #[derive(Debug)]
 pub(crate) struct RingState {
     pub(crate) ring: Ring,
     pub(crate) releases: u64,
-    /// Up to here room was given back.
+    /// The position before which all space has been released.
     tail: Position,
 }
 
@@ -196,8 +213,11 @@ impl RingState {
         }
     }
 
-    /// Gives back what lies before `bound`. A checkpoint of a log that stood still has the same bound as the one before
-    /// it: when that was the end of a lap, the offset says nothing any more, so it is not given to the ring twice.
+    /// Frees all space before `bound`, unless the tail is already there.
+    ///
+    /// If the log was idle, a checkpoint has the same bound as the previous one. That bound must not be
+    /// passed to the ring twice, because its offset is meaningless after the first release if it was the end
+    /// of a lap.
     pub(crate) fn release(&mut self, bound: Position) {
         if bound.sequence > self.tail.sequence {
             self.ring.release(bound.offset);
@@ -206,7 +226,8 @@ impl RingState {
         self.releases += 1;
     }
 
-    /// Everything before may be overwritten, nothing behind it.
+    /// Returns the position of the tail. Records before it may be overwritten, and records from it on may
+    /// not.
     pub(crate) fn tail(&self) -> Position {
         self.tail
     }
@@ -239,7 +260,7 @@ mod tests {
             "the next lap begins before this one is given back"
         );
         state.release(end);
-        state.release(end); // a checkpoint while the log stood still
+        state.release(end); // a checkpoint while the log was idle
         assert_eq!((state.ring.used(), state.releases), (2, 3));
     }
 }

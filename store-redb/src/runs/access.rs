@@ -6,19 +6,19 @@ use crate::format::codec::Malformed;
 /// The part of a value that a reader needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// The beginning and the length. The object of a large value is not read.
+    /// Only a prefix of the value and its full length. The object of a large value is not read.
     Head,
     Whole,
 }
 
-/// The way in which a reader gets the blocks that are not cached.
+/// Determines how a reader gets the blocks that are not in the store's cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// It reads those that the system has cached, and otherwise fails with [`ReadError::Miss`].
+    /// Reads a block only if it is in the page cache, and otherwise fails with [`ReadError::Miss`].
     CacheOnly,
-    /// It reads them and caches them.
+    /// Reads a block from the disk, and adds it to the store's cache.
     Blocking,
-    /// It reads ahead and bypasses the cache. For readers that pass each row once.
+    /// Reads ahead, and does not add blocks to the cache. This suits readers that visit each row once.
     Bulk,
 }
 

@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// No page has this address, because redb's header lies there.
+/// Marks a page whose address is unknown. No page has the address 0, because redb's header is there.
 pub(super) const UNKNOWN: u64 = 0;
 
 /// The offsets in the state file at which the pages of an object were last found.

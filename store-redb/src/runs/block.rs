@@ -21,7 +21,7 @@ const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
 /// lz4 cannot shrink its input by more than this factor.
 const LZ4_RATIO_MAX: usize = 256;
-/// After a block that did not shrink, this many blocks are stored without trying.
+/// After a block that compressed poorly, this many blocks are stored without an attempt to compress them.
 const BLOCKS_SKIPPED: u32 = 7;
 
 /// The content of a row.
@@ -36,11 +36,11 @@ pub(crate) enum Value<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Large<'a> {
     pub(crate) id: u64,
-    /// The length of the object.
+    /// The length of the object that holds the rest of the value.
     pub(crate) bytes: u64,
-    /// The checksum of the object.
+    /// The checksum of the object that holds the rest of the value.
     pub(crate) checksum: u32,
-    /// The beginning of the value.
+    /// The first bytes of the value, which are stored in the row.
     pub(crate) head: &'a [u8],
 }
 
@@ -55,7 +55,8 @@ impl Value<'_> {
     }
 }
 
-/// Returns a checksum that also detects bytes that were read from the wrong place.
+/// Returns the checksum of `bytes` at `offset` of the object `id`. It covers the ID and the offset, so it
+/// also detects bytes that were read from the wrong place.
 pub(super) fn checksum(id: u64, offset: usize, bytes: &[u8]) -> u32 {
     pair_checksum(&(u128::from(id) << 64 | offset as u128).to_le_bytes(), bytes)
 }
@@ -74,12 +75,12 @@ pub(super) fn verified(id: u64, offset: usize, stored: &[u8]) -> Result<&[u8], M
     }
 }
 
-/// Encodes one block after another.
+/// Encodes rows into blocks, one block after another.
 #[derive(Debug, Default)]
 pub(super) struct BlockBuilder {
     rows: Vec<u8>,
     last_key: Vec<u8>,
-    /// The size of the rows with their whole keys.
+    /// The size that the rows of the current block have without prefix compression of their keys.
     decoded_bytes: usize,
     compressed: Vec<u8>,
     skips: u32,
@@ -162,7 +163,7 @@ impl BlockBuilder {
 #[derive(Debug, Default)]
 pub(super) struct Block {
     bytes: Vec<u8>,
-    /// All keys in full, one after another.
+    /// The uncompressed keys of all rows, concatenated.
     keys: Vec<u8>,
     rows: Vec<Row>,
 }
@@ -226,7 +227,8 @@ impl Block {
         Ok(Block { bytes, keys, rows })
     }
 
-    /// Returns roughly how much memory the block takes. Allocators round a size up to one of four in each power of two.
+    /// Returns roughly how much memory the block takes. Allocators round a size up to one of four size
+    /// classes per power of two.
     pub(super) fn memory_bytes(&self) -> usize {
         let allocated = |bytes: usize| bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(8));
         let rows = self.rows.capacity() * size_of::<Row>();
@@ -252,14 +254,14 @@ impl Block {
         }
     }
 
-    /// Returns the row with this key.
+    /// Returns the position of the row with this `key`, or `None` if the block does not contain it.
     pub(super) fn find(&self, key: &[u8]) -> Option<usize> {
         self.rows
             .binary_search_by(|row| slice(&self.keys, &row.key).cmp(key))
             .ok()
     }
 
-    /// Returns the rows whose keys lie in `range`.
+    /// Returns the positions of the rows whose keys lie in `range`.
     pub(super) fn rows_in(&self, range: &KeyRange) -> Range<usize> {
         let before = |key: &[u8]| self.rows.partition_point(|row| slice(&self.keys, &row.key) < key);
         before(&range.start)..before(&range.end)

@@ -1,9 +1,12 @@
-//! Reads blocks at their addresses in the state file, past redb. Such a read copies 4 KiB instead of a page of 16 KiB, and it
-//! can fail instead of waiting for the disk. A worker therefore reads the blocks that the system has cached by itself.
+//! Reads blocks directly from their addresses in the state file, bypassing redb.
 //!
-//! Addresses are only hints. They are found in redb's branch pages at first use, and are never stored. redb moves a row when
-//! it rewrites a leaf that the row shares with others, and the old place may then hold anything. The checksum of a block
-//! covers its object and its offset, so the reader notices that. It then reads through redb, which alone reports damage.
+//! Such a read copies 4 KiB instead of a page of 16 KiB, and it can fail instead of waiting for the disk. A
+//! worker can therefore read the blocks in the page cache on its own thread.
+//!
+//! Addresses are only hints. They are found in redb's branch pages at first use, and are never stored. redb
+//! moves a row when it rewrites a leaf that the row shares with others, and the old address may then hold
+//! anything. The reader detects this, because the checksum of a block covers its object and its offset. It
+//! then reads through redb, and only that read can report damage.
 
 use super::Runs;
 use super::access::Access;
@@ -20,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 impl Runs {
     /// Returns the block at `place` of an object, or `None` if the caller must read it through redb. With
-    /// [`Access::CacheOnly`], it does not wait for the disk. It fails only if the disk does.
+    /// [`Access::CacheOnly`], it does not wait for the disk. It fails only on an I/O error.
     pub(super) fn read_direct(
         &self,
         object: &Object,
@@ -37,7 +40,8 @@ impl Runs {
         unless_corrupt(self.read_at_addresses(object, place, access))
     }
 
-    /// Returns `None` if an address is unknown, or if the read would wait although it may not.
+    /// Reads a block at the known addresses of its pages. Returns `None` if an address is unknown, or if
+    /// `access` forbids waiting and the data is not cached.
     fn read_at_addresses(
         &self,
         object: &Object,
@@ -84,7 +88,8 @@ impl Runs {
     }
 }
 
-/// Treats wrong bytes, and a read past the end of the file, as a wrong hint.
+/// Converts a corruption error, including a read past the end of the file, into `None`, because it may only
+/// mean that an address is stale.
 fn unless_corrupt<T>(read: Result<Option<T>, StorageFailure>) -> Result<Option<T>, StorageFailure> {
     match read {
         Err(StorageFailure::Corrupt(_)) => Ok(None),

@@ -1,5 +1,7 @@
-//! The cache of verified blocks and large values. It evicts by second chance: an entry that was used since the last pass
-//! stays for another one.
+//! Caches verified blocks and large values.
+//!
+//! Eviction uses the second-chance algorithm. An entry that was used since eviction last visited it is kept
+//! for another round.
 
 use crate::locks::lock;
 use std::collections::{HashMap, VecDeque};
@@ -60,8 +62,8 @@ impl<T: Clone> Cache<T> {
         Some(entry.value.clone())
     }
 
-    /// Evicts entries until the new one fits into `capacity`. The new entry is kept even if it alone is larger, because a
-    /// request waits for it.
+    /// Evicts entries until the new one fits into `capacity`. The new entry is kept even if it alone is
+    /// larger, because a request waits for it.
     pub(super) fn insert(&self, key: CacheKey, value: T, bytes: usize, capacity: usize) {
         let (bytes, capacity) = (bytes + ENTRY_OVERHEAD, capacity / self.shards.len());
         let shard = &mut *lock(self.shard(key));

@@ -1,5 +1,6 @@
-//! Walks over a range of stored keys in either direction, and yields the newest row of each key. Tombstones are yielded,
-//! too: scans learn gaps from them, and merges may have to keep them.
+//! Iterates over a range of stored keys in either direction, and yields the newest row of each key.
+//!
+//! Tombstones are also yielded, because scans use them to find gaps and merges may have to keep them.
 
 use super::Runs;
 use super::access::{Access, Depth, ReadError};
@@ -22,13 +23,14 @@ struct Walk {
     access: Access,
 }
 
-/// A walk over one run. Each of the three ranges holds what is still to come at its level.
+/// A cursor over one run. The ranges `parts`, `blocks` and `rows` hold the positions that it has not visited
+/// yet at each level.
 #[derive(Default)]
 struct RunCursor {
     run: Arc<Run>,
     parts: Range<usize>,
     part: usize,
-    /// The keys of the walk that lie in the current part.
+    /// The intersection of the cursor's key range with the current part.
     keys: KeyRange,
     blocks: Range<usize>,
     block: Arc<Block>,
@@ -105,14 +107,18 @@ impl Source {
     }
 }
 
-/// The merged walk. It begins before its first row, and cannot be used after an error.
+/// A cursor that merges the rows of several runs. It starts before its first row, and cannot be used after an
+/// error.
 pub(crate) struct Cursor {
     walk: Walk,
-    /// The version, and its partitions that are still to come.
+    /// The version that is being read, and the positions of the partitions that the cursor has not visited
+    /// yet.
     partitions: Option<(Arc<Version>, Range<usize>)>,
-    /// Sources that have not moved to their first row yet. The number is the age: a newer source has a smaller one.
+    /// The sources that have not moved to their first row yet, each with its age. A newer source has a
+    /// smaller age.
     unstarted: Vec<(usize, Source)>,
-    /// Sorted so that the current row is that of the last one.
+    /// The sources that are positioned at a row, each with its age. They are sorted so that the last one has
+    /// the cursor's current row.
     sources: Vec<(usize, Source)>,
     /// The number of rows that were passed because they are hidden or are tombstones.
     pub(crate) dead_rows: u64,
@@ -212,7 +218,7 @@ impl Cursor {
         }
     }
 
-    /// Moves a source to its next row, and sorts it in unless it has ended.
+    /// Moves a source to its next row, and inserts it into `sources` in order, unless it is exhausted.
     fn step(&mut self, runs: &Runs, (age, mut source): (usize, Source)) -> Result<(), ReadError> {
         let direction = self.walk.direction;
         let has_row = match &mut source {

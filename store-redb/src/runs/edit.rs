@@ -1,4 +1,5 @@
-//! Derives the next version. No edit reads or writes a row, but narrowing a part needs the index of its extent.
+//! Derives the next version of the runs from the current one. No edit reads or writes a row, but narrowing a
+//! part needs the index of its extent.
 //!
 //! The order of two runs matters only for keys that both contain. Every edit keeps that order.
 
@@ -60,8 +61,10 @@ impl Partition {
         Ok(narrowed)
     }
 
-    /// Adds parts that are newer than all runs. Each joins the oldest run that it reaches without passing an overlap, so
-    /// keys that arrive in order, as those of a snapshot do, need no merge.
+    /// Adds parts that are newer than all runs.
+    ///
+    /// Each part joins the oldest run such that neither that run nor a newer one overlaps it. Keys that
+    /// arrive in order, as those of a snapshot do, therefore need no merge.
     fn add(&mut self, parts: Vec<Part>) {
         let mut added = vec![Vec::new(); self.runs.len() + 1];
         for part in parts {
@@ -126,7 +129,8 @@ impl Version {
         let at = self.position_of(key);
         let right = self.partitions.remove(at);
         let left = Arc::make_mut(&mut self.partitions[at - 1]);
-        // The oldest runs are the largest, so the two lists are aligned there.
+        // Pair the runs of the two partitions starting from the oldest, because the oldest runs are the
+        // largest.
         let of_age = |runs: &[Arc<Run>], age: usize| runs.iter().rev().nth(age).cloned().unwrap_or_default();
         let ages = (0..left.runs.len().max(right.runs.len())).rev();
         let joined = ages.map(|age| {
@@ -161,10 +165,11 @@ impl Version {
         Ok(())
     }
 
-    /// Replaces the inputs of a merge with its `output`. The merge covered the keys of its partition before `end`.
+    /// Replaces the inputs of a merge with its `output`. The merge covered the keys of its partition before
+    /// `end`.
     ///
-    /// Flushes may have added parts since the merge began, also to the runs that it read. Those parts are newer than the
-    /// output, so the output goes below the oldest run that holds an input.
+    /// Flushes may have added parts since the merge began, also to the runs that it read. Those parts are
+    /// newer than the output, so the output goes below the oldest run that holds an input.
     pub(crate) fn replace(
         &mut self,
         runs: &Runs,

@@ -1,4 +1,4 @@
-//! Extents and large values as memory knows them, and their rows in the table `objects`.
+//! Defines the in-memory descriptions of extents and large values, and their rows in the table `objects`.
 //!
 //! ```text
 //! object = bytes page-bytes [extent]
@@ -51,8 +51,8 @@ impl Object {
         }
     }
 
-    /// Cuts a range of the object's bytes at the borders of its pages. Returns for each piece the number of its page, its
-    /// place in that page, and its offset in the range.
+    /// Splits a range of the object's bytes at page boundaries. Returns the page number of each piece, its
+    /// byte range in that page, and its offset in `range`.
     pub(super) fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>, usize)> {
         let size = self.page_bytes;
         (range.start / size..range.end.div_ceil(size)).map(move |page| {
@@ -95,13 +95,13 @@ impl Drop for Object {
 #[derive(Debug)]
 pub(crate) struct Extent {
     pub(crate) object: Object,
-    /// Starts at the first key, and ends just after the last one.
+    /// The extent's key range, which starts at its first key and ends just after its last key.
     pub(crate) keys: KeyRange,
     pub(super) rows: u64,
     pub(super) summary_at: usize,
-    /// The large values that the rows name, in the order of their IDs.
+    /// The large values that the extent's rows reference, sorted by ID.
     pub(super) large: Vec<Arc<Object>>,
-    /// Read at the first use, and kept in memory from then on.
+    /// The extent's block index and filter. They are read at first use, and then stay in memory.
     pub(super) summary: OnceLock<Summary>,
 }
 
@@ -116,10 +116,11 @@ impl Extent {
         let found = self.large.binary_search_by_key(&id, |value| value.id);
         found
             .map(|at| &self.large[at])
-            .map_err(|_| Malformed("a row names a large value that its extent lacks"))
+            .map_err(|_| Malformed("a row references a large value that its extent does not list"))
     }
 
-    /// Keeps the summary in memory, unless another thread was faster.
+    /// Stores `summary` in the extent, unless another thread has already stored one. Returns the stored
+    /// summary.
     pub(super) fn keep_summary(&self, summary: Summary) -> &Summary {
         self.summary.get_or_init(|| {
             self.object

@@ -1,5 +1,6 @@
-//! The Bloom filter of an extent. With it, the write of a new key reads no block. All probes of a key lie in one cache
-//! line.
+//! Implements the Bloom filter of an extent, which lets the write of a new key avoid reading any block.
+//!
+//! All probes for one key fall into the same cache line.
 
 use crate::format::codec::Malformed;
 
@@ -10,7 +11,7 @@ const PROBES: u32 = 7;
 /// A filter reports about one absent key in this many as present.
 pub(super) const FALSE_POSITIVE_ONE_IN: u64 = 200;
 
-/// Returns the hash by which filters know a stored key. It is part of the format.
+/// Returns the hash of a stored key for the Bloom filters. The hash function is part of the file format.
 pub(crate) fn hash_of(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
@@ -33,7 +34,7 @@ impl Filter {
     pub(super) fn decode(bytes: &[u8]) -> Result<Filter, Malformed> {
         match !bytes.is_empty() && bytes.len().is_multiple_of(LINE_BYTES) {
             true => Ok(Filter(bytes.into())),
-            false => Err(Malformed("a filter has a wrong length")),
+            false => Err(Malformed("a filter has the wrong length")),
         }
     }
 

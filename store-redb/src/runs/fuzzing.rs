@@ -1,4 +1,5 @@
-//! The decoders of runs as functions of bytes. Each adds the checksum itself, so that a fuzzer gets past it.
+//! Exposes the decoders of runs to fuzzers. Each function adds the correct checksum to its input, so that a
+//! fuzzer gets past the checksum test.
 
 use super::block::{Block, BlockBuilder, Large, Value, append_checksum};
 use super::extent::{Extent, Object};
@@ -14,11 +15,11 @@ use std::sync::Arc;
 
 /// The offset of the summaries that are decoded here.
 const SUMMARY_AT: usize = 100;
-/// An extent of 200 bytes with the keys from `a` to `z`, which names the large value 1.
+/// The row of an extent of 200 bytes with the keys from `a` to `z`, which references the large value 1.
 const EXTENT: &[u8] = b"\xc8\x01\x10\x01a\x01z\x05\x64\x01\x01";
 
-/// Decodes `data` as a block, as a summary, as the row of an extent and as the row of a partition, and uses what is
-/// well-formed. Returns `true` if anything is.
+/// Decodes `data` as a block, as a summary, as the row of an extent and as the row of a partition, and uses
+/// what is well-formed. Returns `true` if anything is.
 pub fn runs(data: &[u8]) -> bool {
     block(data) | summary(data) | extent(data).is_some() | partition(data)
 }

@@ -1,15 +1,18 @@
-//! The sizes of extents, partitions and transactions. They follow from the size of the memtables and of the data, so a
-//! small store needs only a small reserve of disk space, and tests reach every case with a few kilobytes.
+//! Chooses the sizes of extents, partitions and transactions.
+//!
+//! The sizes scale with the memtables and the stored data. A small store therefore needs only a small reserve
+//! of disk space, and tests reach every case with a few kilobytes.
 
-/// The value that exactly fills a redb leaf of 16 KiB, beside the leaf's header and a key of 8 bytes.
+/// The size of an object's page. A value of this size exactly fills a redb leaf of 16 KiB, together with the
+/// leaf's header and a key of 8 bytes.
 const PAGE_BYTES: usize = (16 << 10) - 16;
-/// The page of a store whose extents are smaller than [`PAGE_BYTES`].
+/// The size of an object's page in a store whose extents are smaller than [`PAGE_BYTES`].
 const SMALL_PAGE_BYTES: usize = 1000;
 
 /// The largest size at which a block is closed.
 pub(super) const BLOCK_BYTES_MAX: usize = 4096;
 
-/// A large value keeps at least this many bytes in its row. [`Head`](crate::Head) promises them.
+/// A large value keeps at least this many bytes in its row, as [`Head`](crate::Head) guarantees.
 pub(super) const HEAD_BYTES_MIN: usize = 1024;
 
 /// The sizes for one flush or merge, in bytes. Readers do not depend on them.
@@ -17,12 +20,13 @@ pub(super) const HEAD_BYTES_MIN: usize = 1024;
 pub(crate) struct Geometry {
     /// An extent is closed at this size, which includes its large values.
     pub(crate) extent_bytes: u64,
-    /// A larger partition is split.
+    /// A partition that exceeds this size is split.
     pub(crate) partition_bytes: u64,
 }
 
 impl Geometry {
-    /// Both sizes grow with the data, so that a store with small memtables does not get millions of extents.
+    /// Returns the sizes for a store with these amounts of memtable and stored bytes. Both sizes grow with
+    /// the stored data, so that a store with small memtables does not get millions of extents.
     pub(crate) fn new(memtable_bytes: u64, stored_bytes: u64) -> Geometry {
         let extent_bytes = (memtable_bytes / 128)
             .max(stored_bytes >> 16)
@@ -54,7 +58,8 @@ impl Geometry {
         }
     }
 
-    /// Returns the size of one transaction. redb writes a page twice if it is evicted before its transaction commits.
+    /// Returns the amount of data to write in one transaction. It is kept small, because redb writes a page
+    /// twice if it is evicted before its transaction commits.
     pub(crate) fn batch_bytes(self) -> u64 {
         4 * self.extent_bytes
     }
@@ -64,7 +69,8 @@ impl Geometry {
         8 * self.extent_bytes
     }
 
-    /// Returns the disk space that such steps need: the output of one, and a partly read extent of each run.
+    /// Returns the disk space that merging in steps needs, which is the output of one step plus a partly read
+    /// extent of each run.
     pub(crate) fn merge_reserve(self) -> u64 {
         self.step_bytes() + 40 * self.extent_bytes
     }

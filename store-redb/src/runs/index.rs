@@ -4,8 +4,8 @@
 //! summary = count (separator(length bytes) block-length)* filter crc32
 //! ```
 //!
-//! A separator is greater than every key of the block before it, and not greater than any key of its own block. The prefix
-//! that all keys of the extent share is left out.
+//! A separator is greater than every key of the block before it, and not greater than any key of its own
+//! block. The prefix that all keys of the extent share is left out.
 
 use super::block::{append_checksum, verified};
 use super::filter::Filter;
@@ -16,7 +16,7 @@ use std::ops::Range;
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) filter: Filter,
-    /// The length of the prefix that all keys share.
+    /// The length of the prefix that all keys of the extent share.
     prefix: usize,
     separators: Box<[u8]>,
     blocks: Box<[Entry]>,

@@ -1,5 +1,8 @@
-//! The rows of formats 1 and 2: one row of the table `data` for each key, with values above 2 KiB cut into `chunks`.
-//! Nothing is added to these tables. Merges move their rows into runs in key order, and delete what they have moved.
+//! Reads and deletes the rows of formats 1 and 2.
+//!
+//! Those formats have one row in the table `data` for each key, and split values above 2 KiB over the table
+//! `chunks`. Nothing is added to these tables. Merges move their rows into runs in key order, and delete the
+//! rows that they have moved.
 
 use super::Runs;
 use super::access::{Access, Depth, ReadError};
@@ -16,9 +19,9 @@ use std::sync::Arc;
 const INLINE: u8 = 0;
 const CHUNKED: u8 = 1;
 
-/// The tables of format 2 as of one commit. At least one row is left.
+/// The tables of format 2 as of one commit. They contain at least one unconverted row.
 pub(crate) struct Legacy {
-    /// The first key.
+    /// The first key that has not been converted.
     pub(crate) start: Bytes,
     data: ReadOnlyTable<&'static [u8], &'static [u8]>,
     chunks: ReadOnlyTable<&'static [u8], &'static [u8]>,
@@ -36,10 +39,11 @@ pub(super) fn stored<'a>(key: &[u8], row: &'a [u8]) -> Result<LegacyValue<'a>, M
     match reader.byte()? {
         INLINE => Ok(LegacyValue::Inline(reader.rest())),
         CHUNKED => Ok(LegacyValue::Chunked {
-            length: usize::try_from(reader.varint()?).map_err(|_| Malformed("a value's length"))?,
-            chunks: u32::try_from(reader.varint()?).map_err(|_| Malformed("a value's chunks"))?,
+            length: usize::try_from(reader.varint()?)
+                .map_err(|_| Malformed("the length of a value is too large"))?,
+            chunks: u32::try_from(reader.varint()?).map_err(|_| Malformed("a value has too many chunks"))?,
         }),
-        _ => Err(Malformed("a value of an unknown kind")),
+        _ => Err(Malformed("a value has an unknown kind")),
     }
 }
 
@@ -62,7 +66,8 @@ impl Legacy {
         })))
     }
 
-    /// Deletes the rows before `end`. A chunk of theirs may sort after `end`, and is then deleted by a later call.
+    /// Deletes the rows before `end`, and returns the number of bytes deleted. A chunk of such a row may sort
+    /// after `end`, in which case a later call deletes it.
     pub(crate) fn delete_before(transaction: &WriteTransaction, end: &[u8]) -> Result<u64, StorageFailure> {
         let mut bytes = 0;
         for table in [DATA, CHUNKS] {
@@ -86,7 +91,8 @@ impl Legacy {
         }
     }
 
-    /// redb does not verify what it reads. If a key is missing, one of its neighbours may be that row with a damaged key.
+    /// Verifies the two rows next to a `key` that was not found. redb does not verify what it reads, so one
+    /// of them may be the missing row with a damaged key.
     fn check_absent(&self, key: &[u8]) -> Result<(), StorageFailure> {
         if let Some(row) = self.data.range(..key)?.next_back() {
             let (found, row) = row?;
@@ -103,7 +109,7 @@ impl Legacy {
         Ok(())
     }
 
-    /// Verifies a row of `data`, and gathers its chunks.
+    /// Verifies a row of `data`, and returns its value. Reads the value's chunks if it has any.
     fn value(&self, key: &[u8], row: &[u8], depth: Depth) -> Result<Head, StorageFailure> {
         let (length, chunks) = match stored(key, row)? {
             LegacyValue::Inline(value) => return Ok(Bytes::copy_from_slice(value).into()),
@@ -124,17 +130,18 @@ impl Legacy {
                 bytes: value.into(),
                 length,
             }),
-            false => Err(Malformed("a value's chunks have a wrong length").into()),
+            false => Err(Malformed("the chunks of a value have the wrong total length").into()),
         }
     }
 }
 
-/// Walks over a range of the rows.
+/// A cursor over a range of the unconverted rows of format 2.
 pub(super) struct LegacyCursor {
-    /// Opened by the first step, because that already reads pages.
+    /// redb's iterator. It is created by the first step, because creating it already reads pages.
     rows: Option<redb::Range<'static, &'static [u8], &'static [u8]>>,
     legacy: Arc<Legacy>,
-    /// The keys that are still to come. On a damaged page, redb's walk may leave them or go back.
+    /// The keys that the cursor has not visited yet. Each key is checked against this range, because on a
+    /// damaged page redb's iterator may leave it or move backwards.
     rest: KeyRange,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
@@ -188,7 +195,7 @@ impl LegacyCursor {
         let after = super::range::key_after(key.value());
         self.key = after.slice(..after.len() - 1);
         if self.key < self.rest.start || self.key >= self.rest.end {
-            return Err(Malformed("rows out of order").into());
+            return Err(Malformed("rows are out of order").into());
         }
         match direction {
             Direction::Forward => self.rest.start = after,

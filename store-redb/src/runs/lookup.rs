@@ -1,4 +1,5 @@
-//! Finds one key. A lookup asks the filter of each run, newest first, and reads a block only where a filter matches.
+//! Looks up one key in the runs. A lookup checks the filter of each run, newest first, and reads a block only
+//! if the filter matches.
 
 use super::Runs;
 use super::access::{Access, Depth, ReadError};
@@ -13,9 +14,10 @@ use std::sync::Arc;
 /// An estimate of the older rows that a new row hides.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HiddenRows {
-    /// If this is false, no older run contains the key.
+    /// Whether an older run may contain the key. If this is false, none does.
     pub(crate) may_exist: bool,
-    /// May be negative, so that the false positives of the filters cancel out over many keys.
+    /// The estimated size of the hidden rows. It may be negative, so that the false positives of the filters
+    /// cancel out over many keys.
     pub(crate) bytes: i64,
 }
 
@@ -60,7 +62,8 @@ impl Runs {
         Ok(block.find(key).map(|row| (block, row)))
     }
 
-    /// Copies the value of a row out of its block, or reads it from its own object. Returns `None` for a tombstone.
+    /// Copies the value of a row out of its block, or reads it from its own object. Returns `None` for a
+    /// tombstone.
     pub(super) fn resolve(
         &self,
         extent: Option<&Extent>,
@@ -82,8 +85,10 @@ impl Runs {
         }))
     }
 
-    /// Estimates what a new row with this key hides in `runs`. The size of a row is taken as the mean of its extent,
-    /// unless the extent has large values, which would make the mean useless.
+    /// Estimates the size of the rows in `runs` that a new row with this key hides.
+    ///
+    /// The estimate uses the mean row size of the extent. If the extent has large values, the mean is
+    /// meaningless, so the row itself is read.
     pub(crate) fn hidden_by(
         &self,
         runs: &[Arc<Run>],

@@ -25,8 +25,8 @@ use std::sync::atomic::Ordering;
 pub(super) type Extents = BTreeMap<u64, Arc<Extent>>;
 
 impl Runs {
-    /// Loads the stored version. Objects that it does not name are dropped, and so deleted later. `has_tables` is false
-    /// for a file of an older format.
+    /// Loads the stored version. Objects that it does not reference are dropped, which schedules their
+    /// deletion. `has_tables` is false for a file of an older format.
     pub(crate) fn load(
         file: &Arc<StateFile>,
         transaction: Reading,
@@ -79,7 +79,8 @@ impl Runs {
             }
             Ok(())
         })?;
-        // An unused extent may have lost its large values already. A run that names a rejected extent fails to load.
+        // Skip the extents that fail to decode, because the large values of an unused extent may already be
+        // deleted. If a run references a skipped extent, loading that run fails.
         let extents = pending.into_iter().filter_map(|(object, rest)| {
             let extent = Extent::decode(object, &mut Reader::new(&rest), &values).ok()?;
             Some((extent.object.id, Arc::new(extent)))

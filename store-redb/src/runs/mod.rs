@@ -1,18 +1,21 @@
 //! The applied state on disk: sorted runs whose bytes lie in pages of redb.
 //!
-//! A B-tree copies one page for each random write. Sorted runs are only ever written in order, so a write costs a few
-//! sequential copies, and their number grows with the logarithm of the data.
+//! A B-tree copies one page for each random write. Sorted runs are only ever written in order, so a write
+//! costs a few sequential copies, and their number grows with the logarithm of the data.
 //!
-//! * An **extent** is an immutable byte string of about a MiB: blocks of rows in key order, then an index and a filter.
-//! * A **part** is a range of keys in one extent. Narrowing a part hides rows without rewriting them. That is how
-//!   partitions split, and how the rows of a removed replica are deleted.
+//! * An **extent** is an immutable byte string of about a MiB: blocks of rows in key order, then an index and
+//!   a filter.
+//! * A **part** is a range of keys in one extent. Narrowing a part hides rows without rewriting them. That is
+//!   how partitions split, and how the rows of a removed replica are deleted.
 //! * A **run** is a list of parts in key order that do not overlap.
-//! * A **partition** is a range of stored keys with its runs, newest first. Partitions are independent of Raft groups.
+//! * A **partition** is a range of stored keys with its runs, newest first. Partitions are independent of
+//!   Raft groups.
 //! * A **version** is the immutable list of all partitions. Each durable commit publishes a new one.
 //!
-//! Extents and large values are **objects**. They are written in small transactions that need not be durable, and count
-//! only once a durable version names them. An object is deleted when its last reference in memory is dropped, so a reader
-//! keeps its rows by holding a version. A start drops the objects that the stored version does not name.
+//! Extents and large values are **objects**. They are written in small transactions that need not be durable,
+//! and count only once a durable version references them. An object is deleted when its last reference in
+//! memory is dropped, so a reader keeps its rows by holding a version. A start drops the objects that the
+//! stored version does not reference.
 //!
 //! This module has the data structures and the readers. `engine/flush.rs` and `engine/merge.rs` write new
 //! runs.
@@ -77,10 +80,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use version::Shape;
 
-/// A durable commit, as readers see it.
+/// A read-only view of one durable commit of the state file.
 pub(crate) struct View {
     pub(crate) version: Arc<Version>,
-    /// `None` until the first commit of format 3.
+    /// The table `pages`, or `None` until the first commit in format 3 has created it.
     pages: Option<ReadOnlyTable<&'static [u8; 8], &'static [u8]>>,
     pub(crate) transaction: Reading,
 }
@@ -102,7 +105,7 @@ impl View {
 /// The state that all readers and writers of runs share.
 pub(crate) struct Runs {
     file: Arc<StateFile>,
-    /// `None` once the store is closed.
+    /// The view of the newest durable commit, or `None` once the store is closed.
     view: Mutex<Option<Arc<View>>>,
     shape: Mutex<Shape>,
     pub(crate) ledger: Arc<Ledger>,

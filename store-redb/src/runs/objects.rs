@@ -1,5 +1,7 @@
-//! Reads and deletes the bytes of objects. Pages are read through the newest published transaction of redb, so a reader
-//! that holds an old version pins only its own objects. Single blocks take a shorter way first (`by_address.rs`).
+//! Reads and deletes the bytes of objects.
+//!
+//! Pages are read through redb's newest published transaction, so a reader that holds an old version pins
+//! only its own objects. A read of a single block first tries to bypass redb (see `by_address.rs`).
 
 use super::access::{Access, ReadError};
 use super::block::{Block, Large, checksum};
@@ -23,7 +25,7 @@ const CACHE_SHARDS: usize = 16;
 /// Large values get one part in this many of the cache.
 const LARGE_VALUE_SHARE: usize = 4;
 
-/// For readers that may wait, and therefore never miss.
+/// Converts the error of a reader that may wait for the disk, and therefore never gets [`ReadError::Miss`].
 impl From<ReadError> for StorageFailure {
     fn from(error: ReadError) -> StorageFailure {
         match error {
@@ -59,7 +61,7 @@ impl Runs {
         Ok(lock(&self.view).clone().ok_or(redb::Error::DatabaseClosed)?)
     }
 
-    /// Replaces the view. `None` closes it.
+    /// Replaces the view of the newest commit. Passing `None` closes the runs for reading.
     pub(crate) fn set_view(&self, view: Option<View>) {
         if let Some(shape) = view.as_ref().map(|view| view.version.shape()) {
             *lock(&self.shape) = shape;
@@ -77,7 +79,8 @@ impl Runs {
         (self.blocks.bytes() + self.large_values.bytes()) as u64
     }
 
-    /// Returns the capacity for blocks. Summaries and large values take from it, but it keeps a quarter of the cache.
+    /// Returns the cache capacity for blocks. It is the size of the cache minus the summaries and large
+    /// values, but at least a quarter of the cache.
     fn block_capacity(&self) -> usize {
         let taken = self.ledger.summary_bytes.load(Ordering::Relaxed) as usize + self.large_values.bytes();
         self.cache_bytes.saturating_sub(taken).max(self.cache_bytes / 4)
@@ -85,7 +88,7 @@ impl Runs {
 
     /// Reads a range of an object's bytes.
     pub(super) fn read(&self, object: &Object, range: Range<usize>) -> Result<Vec<u8>, StorageFailure> {
-        const MISSING: Malformed = Malformed("a page of an object is missing or has a wrong length");
+        const MISSING: Malformed = Malformed("a page of an object is missing or has the wrong length");
         let view = self.view()?;
         let pages = view.pages.as_ref().ok_or(MISSING)?;
         let mut bytes = Vec::with_capacity(range.len());
@@ -150,7 +153,7 @@ impl Runs {
         Ok(Block::decode_owned(object.id, place.start, stored)?)
     }
 
-    /// Returns the whole of a large value that a row of `extent` names.
+    /// Returns the complete value for a large value that a row of `extent` references.
     pub(super) fn large_value(
         &self,
         extent: &Extent,
@@ -176,8 +179,10 @@ impl Runs {
         Ok(value)
     }
 
-    /// Prepares the read of a key in the tables of format 2. The cache only records that the key was read recently, and
-    /// that its pages are therefore in redb's cache or the system's.
+    /// Runs `read`, which looks up a key in the tables of format 2.
+    ///
+    /// The cache does not hold the value. It only records that the key was read recently, which means that
+    /// its pages are in redb's cache or the page cache.
     pub(super) fn read_legacy<T>(
         &self,
         hash: u64,
@@ -211,7 +216,7 @@ pub(crate) fn delete_objects(transaction: &WriteTransaction, ids: &[u64]) -> Res
     let (mut objects, mut pages) = (transaction.open_table(OBJECTS)?, transaction.open_table(PAGES)?);
     for neighbours in ids.chunk_by(|one, two| one + 1 == *two) {
         let (first, end) = (neighbours[0], neighbours[neighbours.len() - 1] + 1);
-        // `remove` would rewrite a branch for each page.
+        // Use `retain_in`, because `remove` would rewrite a branch for each page.
         pages.retain_in::<&[u8; 8], _>(&page_key(first, 0)..&page_key(end, 0), |_, _| false)?;
         objects.retain_in::<&[u8; 8], _>(&first.to_be_bytes()..&end.to_be_bytes(), |_, _| false)?;
     }

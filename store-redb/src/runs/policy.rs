@@ -1,8 +1,10 @@
-//! Decides which runs are merged next, and which partitions are split or joined. These are pure functions of a version.
+//! Decides which runs are merged next, and which partitions are split or joined. These are pure functions of
+//! a version.
 //!
-//! * The newest runs of a partition are merged once they are three times as large as the oldest of them. Four runs of one
-//!   size therefore become one, and a row is rewritten once for each fourfold growth of the data.
-//! * All runs of a partition are merged when too much of it is garbage, or when it consists of many small extents.
+//! * The newest runs of a partition are merged once they are three times as large as the oldest of them. Four
+//!   runs of one size therefore become one, and a row is rewritten once for each fourfold growth of the data.
+//! * All runs of a partition are merged when too much of it is garbage, or when it consists of many small
+//!   extents.
 
 use super::geometry::Geometry;
 use super::version::{Partition, Run, Version};
@@ -20,13 +22,14 @@ const URGENT_RUNS: usize = 8;
 /// The amount of garbage that is worth a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Eagerness {
-    /// Clients are writing, so a third of a partition must be garbage.
+    /// Clients are writing, so a partition is merged only if a third of it is garbage.
     Busy,
-    /// A seventh suffices.
+    /// The store is idle, so a partition is merged if a seventh of it is garbage.
     Idle,
-    /// Disk space is short, so a thousandth suffices. The few rows that an idle node rewrites do not.
+    /// Disk space is short, so a partition is merged if a thousandth of it is garbage. The few rows that an
+    /// idle node rewrites stay below that.
     Short,
-    /// Deletes are about to run out of space, so any garbage suffices.
+    /// Deletes are about to run out of space, so a partition is merged if it has any garbage.
     Desperate,
 }
 
@@ -82,7 +85,8 @@ fn due_runs(sizes: impl Iterator<Item = u64>) -> Option<usize> {
 }
 
 impl Version {
-    /// Returns the garbage of each partition. It includes the rows of extents that no part shows any more.
+    /// Returns the bytes of garbage in each partition. This includes the rows of extents that lie outside all
+    /// parts.
     pub(crate) fn garbage(&self) -> Vec<u64> {
         let narrowed = |partition: &Partition| -> Vec<(u64, u64, u64)> {
             let runs = partition.runs.iter();
@@ -107,7 +111,8 @@ impl Version {
         garbage.collect()
     }
 
-    /// Returns the merge that is due in each partition, if any, with the thousandths of the partition that are garbage.
+    /// Returns the merge that is due in each partition, if any, with the thousandths of the partition that
+    /// are garbage.
     pub(crate) fn due_merges(&self, geometry: Geometry, eagerness: Eagerness) -> Vec<Option<(Choice, u64)>> {
         let due = self
             .partitions
@@ -172,8 +177,8 @@ impl Version {
         })
     }
 
-    /// Returns the border between two neighbours that are small enough to be joined. A partition that waits for a merge
-    /// is not joined, because a merge in steps would then start again.
+    /// Returns the boundary between two adjacent partitions that are small enough to be joined. A partition
+    /// that waits for a merge is not joined, because a merge in steps would then start again.
     pub(crate) fn next_join(&self, geometry: Geometry, eagerness: Eagerness) -> Option<Bytes> {
         let due = self.due_merges(geometry, eagerness.max(Eagerness::Idle));
         let joinable = (1..self.partitions.len()).find(|&right| {

@@ -1,14 +1,16 @@
-//! Remembers which rows of format 2 were scanned recently. redb cannot read without the risk of waiting for the disk, so a
-//! worker scans only the rows that a load has just passed. Their pages are then in redb's cache or in the system's.
+//! Remembers which rows of format 2 were scanned recently.
+//!
+//! Any read through redb may wait for the disk, so a worker scans only the rows that a background read has
+//! just visited. Their pages are then in redb's cache or in the page cache.
 
 use super::range::{Direction, KeyRange};
 use std::collections::VecDeque;
 
-/// A range stops growing at this size, so that its oldest rows can be forgotten.
+/// The size at which a remembered range stops growing, so that its oldest rows can be forgotten.
 const RANGE_BYTES_MAX: usize = 1 << 20;
 const RANGES_MAX: usize = 256;
 
-/// Ranges of keys with the bytes of their rows, oldest first.
+/// The recently scanned key ranges, oldest first, each with the size of its rows in bytes.
 #[derive(Debug, Default)]
 pub(super) struct RecentScans(VecDeque<(KeyRange, usize)>);
 

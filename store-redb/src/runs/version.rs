@@ -1,5 +1,7 @@
-//! Versions, partitions, runs and parts: the immutable description of where the rows are. `edit.rs` derives one version
-//! from another.
+//! Defines versions, partitions, runs and parts, which together are the immutable description of where the
+//! rows are stored.
+//!
+//! `edit.rs` derives one version from another.
 
 use super::extent::Extent;
 use super::legacy::Legacy;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) extent: Arc<Extent>,
-    /// Lies within the extent's keys.
+    /// The part's key range, which lies within the key range of its extent.
     pub(super) keys: KeyRange,
     /// The part's share of [`Extent::bytes`], estimated from its blocks.
     pub(super) bytes: u64,
@@ -31,7 +33,7 @@ impl Part {
     }
 }
 
-/// Parts in key order that do not overlap.
+/// A sorted run, which is a list of parts in key order that do not overlap.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(crate) parts: Vec<Part>,
@@ -68,7 +70,7 @@ impl Run {
 #[derive(Clone, Debug)]
 pub(crate) struct Partition {
     pub(crate) keys: KeyRange,
-    /// Newest first. No run is empty, and every part lies within `keys`.
+    /// The partition's runs, newest first. No run is empty, and every part lies within `keys`.
     pub(crate) runs: Vec<Arc<Run>>,
     /// An estimate of the bytes of tombstones and of rows that newer rows hide.
     pub(crate) garbage: u64,
@@ -83,7 +85,7 @@ impl Partition {
 /// All rows of the store as of one durable commit.
 #[derive(Clone)]
 pub(crate) struct Version {
-    /// In key order. Together they cover all keys.
+    /// The partitions in key order. Together they cover all keys.
     pub(crate) partitions: Vec<Arc<Partition>>,
     /// The rows of format 2 that are not converted yet. They are older than all runs.
     pub(crate) legacy: Option<Arc<Legacy>>,
@@ -128,8 +130,8 @@ impl Version {
         self.legacy.as_ref().filter(|legacy| legacy.start <= key)
     }
 
-    /// Returns a version with only the parts that overlap `ranges`. A long-lived reader holds it, so that the other
-    /// extents can be deleted meanwhile.
+    /// Returns a version with only the parts that overlap `ranges`. A long-lived reader holds it, so that the
+    /// other extents can be deleted meanwhile.
     pub(crate) fn restricted_to(&self, ranges: &[KeyRange]) -> Version {
         let restrict = |partition: &Arc<Partition>| {
             let ranges: Vec<KeyRange> = ranges

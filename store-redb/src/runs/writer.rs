@@ -1,5 +1,7 @@
-//! Encodes rows that arrive in key order as extents and large values. It does no I/O: the caller takes batches of
-//! finished objects and writes each in one transaction.
+//! Encodes rows that arrive in key order as extents and large values.
+//!
+//! This module does no I/O. The caller takes batches of finished objects, and writes each batch in one
+//! transaction.
 
 use super::Runs;
 use super::block::{BlockBuilder, Large, Value, checksum};
@@ -16,11 +18,12 @@ use redb::WriteTransaction;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-/// An extent that no version names yet.
+/// A finished extent that is not part of any version yet.
 #[derive(Debug)]
 pub(crate) struct NewExtent {
     pub(crate) extent: Arc<Extent>,
-    /// An estimate of the garbage that its rows cause.
+    /// An estimate of the bytes of garbage that the extent's rows cause, as tombstones or by hiding older
+    /// rows.
     pub(crate) garbage: u64,
 }
 
@@ -50,7 +53,8 @@ impl Batch {
         });
     }
 
-    /// Returns an upper bound of the disk space that the batch takes. redb rounds a leaf up to a power of two.
+    /// Returns an upper bound of the disk space that the batch takes. redb rounds a leaf up to a power of
+    /// two.
     pub(crate) fn space_bound(&self) -> u64 {
         let padding = self
             .objects
@@ -109,8 +113,8 @@ impl<'r> RunWriter<'r> {
         }
     }
 
-    /// Adds a row. A value that is too long for a row gets an object of its own. A [`Value::Large`] keeps its object,
-    /// which `source` must name.
+    /// Adds a row. A value that is too long for a row gets an object of its own. A [`Value::Large`] keeps its
+    /// existing object, which the extent `source` must reference.
     pub(crate) fn push(
         &mut self,
         key: &[u8],

@@ -1,5 +1,7 @@
-//! Tracks the checkpoint in progress: which workers have frozen their memtables, and whether another
-//! checkpoint must follow. `engine/checkpoint.rs` writes the checkpoint.
+//! Tracks the checkpoint in progress, and whether another checkpoint must follow it.
+//!
+//! A checkpoint starts with a *cut*, in which each worker freezes its memtable. Once all workers have done
+//! so, `engine/checkpoint.rs` writes the checkpoint.
 
 use multiraft::{CutId, GroupRow};
 use std::sync::atomic::AtomicU64;
@@ -9,14 +11,14 @@ use std::sync::{Condvar, Mutex};
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     pub(crate) cuts: Mutex<Cuts>,
-    /// Every worker froze, or the store stops.
+    /// Notified when all workers have frozen their memtables, or when the store stops.
     pub(crate) cut_ready: Condvar,
-    /// Log bytes since the last checkpoint looked at the log.
+    /// The number of bytes written to the log since the last checkpoint read the log index.
     pub(crate) log_bytes_since_cut: AtomicU64,
 }
 
 impl Checkpoints {
-    /// Returns the state at a start, when `log_bytes` of the ring are in use.
+    /// Returns the initial state for a store that opens with `log_bytes` of its ring in use.
     pub(crate) fn new(log_bytes: u64) -> Checkpoints {
         Checkpoints {
             cuts: Mutex::new(Cuts::default()),
@@ -26,13 +28,15 @@ impl Checkpoints {
     }
 }
 
-/// The cut under way.
+/// The state of the current cut, which is the step of a checkpoint in which the workers freeze their
+/// memtables.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
-    /// The newest cut.
+    /// The ID of the newest cut.
     pub(crate) id: CutId,
     pub(crate) state: CutState,
-    /// Somebody who waits for room wants another one as soon as the running one is done.
+    /// Whether another checkpoint was requested while this one was running, for example by a thread that
+    /// waits for space in the ring.
     pub(crate) again: bool,
 }
 
@@ -40,27 +44,31 @@ pub(crate) struct Cuts {
 pub(crate) enum CutState {
     #[default]
     Idle,
-    /// Workers freeze; each one's rows once it did.
+    /// The workers are freezing their memtables. Holds the group rows of each worker that has done so.
     Wanted(Vec<Option<Vec<GroupRow>>>),
-    /// All froze; redb is being written.
+    /// All workers have frozen their memtables, and the checkpoint is being written to redb.
     Running,
 }
 
 impl Cuts {
-    /// As `begin`. A cut that is running may have looked at the log already and free nothing of what was written
-    /// since, so a wish that arrives meanwhile is kept: whoever wishes may be the only one still awake.
+    /// Starts a cut as `begin` does, but remembers the request if a checkpoint is running.
+    ///
+    /// The running checkpoint may already have read the log index, in which case it frees nothing that was
+    /// written since. The request must not be lost, because the caller may be the only thread that is not
+    /// blocked.
     pub(crate) fn want(&mut self, workers: usize) -> bool {
         self.again |= matches!(self.state, CutState::Running);
         self.begin(workers)
     }
 
-    /// The running cut is durable. True: another one begins.
+    /// Records that the running checkpoint is durable. Returns `true` if this starts another cut that was
+    /// requested in the meantime.
     pub(crate) fn finish(&mut self, workers: usize) -> bool {
         self.state = CutState::Idle;
         std::mem::take(&mut self.again) && self.begin(workers)
     }
 
-    /// False: one is under way.
+    /// Starts a new cut. Returns `false` if a cut or its checkpoint is already in progress.
     pub(crate) fn begin(&mut self, workers: usize) -> bool {
         if !matches!(self.state, CutState::Idle) {
             return false;
@@ -89,7 +97,8 @@ impl Cuts {
 mod tests {
     use super::*;
 
-    /// The committer waits for room, the workers wait for the committer: nobody would ask again.
+    /// If the request were lost, the store would deadlock. The committer waits for space and the workers wait
+    /// for the committer, so no thread would request a checkpoint again.
     #[test]
     fn a_cut_wanted_while_one_is_running_begins_after_it() {
         let mut cuts = Cuts::default();

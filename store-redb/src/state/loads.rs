@@ -7,7 +7,7 @@ use multiraft::LoadId;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// One more thread works for each such time that a load takes on average.
+/// The pool uses one thread for each multiple of this time that a load takes on average.
 const TIME_PER_THREAD: Duration = Duration::from_micros(30);
 
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) enum Load {
         key: Vec<u8>,
         depth: Depth,
     },
-    /// About `bytes` of rows from one end of `range`.
+    /// A read of about `bytes` of rows from one end of `range`.
     Scan {
         range: KeyRange,
         direction: Direction,
@@ -25,28 +25,28 @@ pub(crate) enum Load {
     },
 }
 
-/// The loads of all workers.
+/// The queued and running background reads (loads) of all workers.
 #[derive(Debug)]
 pub(crate) struct Loads {
     pub(crate) waiting: VecDeque<(LoadId, Load)>,
     pub(crate) running: BTreeSet<LoadId>,
     pub(crate) last: LoadId,
-    /// The threads that are not asleep, or that have been told to wake.
+    /// The number of pool threads that are awake or have been notified.
     pub(crate) awake: usize,
-    /// The wake-ups that no thread has taken yet.
+    /// The number of wake-up notifications that no thread has consumed yet.
     pub(crate) wakeups: usize,
     pub(crate) average: Duration,
     pub(crate) workers: Vec<Client>,
 }
 
-/// A worker as the pool sees it.
+/// The state that the read pool keeps for one worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Client {
-    /// Its newest load.
+    /// The newest load that the worker has queued.
     pub(crate) last: LoadId,
-    /// The value of `Loads::ended` that it saw last.
+    /// The value of `Loads::ended` when the worker last checked.
     pub(crate) seen: LoadId,
-    /// Whether it was woken since it last looked.
+    /// Whether the worker has been woken since it last checked for completed loads.
     pub(crate) is_woken: bool,
 }
 
@@ -67,7 +67,7 @@ impl Loads {
         self.waiting.len()
     }
 
-    /// Returns the newest load that has ended together with all older ones.
+    /// Returns the highest load ID up to which all loads have completed.
     pub(crate) fn ended(&self) -> LoadId {
         let oldest = self.running.first().or(self.waiting.front().map(|(id, _)| id));
         oldest.map_or(self.last, |oldest| LoadId(oldest.0 - 1))
@@ -79,7 +79,7 @@ impl Loads {
 
     /// Returns `true` if the caller must wake one more thread.
     pub(crate) fn add_thread(&mut self) -> bool {
-        // A thread that is awake without a load is about to take one.
+        // A thread that is awake but has no load is about to take one, so no other thread is needed.
         let is_needed = !self.waiting.is_empty()
             && self.awake <= self.running.len()
             && self.awake < self.threads_wanted();

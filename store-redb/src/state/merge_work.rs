@@ -1,4 +1,4 @@
-//! Holds the pending work of the merge thread that the current version of the runs does not show.
+//! Holds the pending work of the merge thread that cannot be derived from the current version of the runs.
 
 use crate::format::slot::Slot;
 use crate::format::span::Piece;
@@ -7,24 +7,28 @@ use crate::runs::KeyRange;
 use bytes::Bytes;
 use std::time::Instant;
 
-/// Work for the merge thread that the version does not show.
+/// The pending work of the merge thread that cannot be derived from the current version of the runs.
 #[derive(Debug, Default)]
 pub(crate) struct MergeWork {
-    /// Set when there may be new work.
+    /// Set when the merge thread may have new work.
     pub(crate) is_woken: bool,
     /// Ranges of keys that no group maps, and that may still hold rows.
     pub(crate) unmapped: Vec<KeyRange>,
-    /// Such ranges that must be looked at again, because the conversion of format 2 has not passed them.
+    /// Unmapped ranges that must be removed again later, because the conversion of format 2 has not passed
+    /// them yet.
     pub(crate) unconverted: Vec<KeyRange>,
-    /// A key near which a scan passed many dead rows.
+    /// A key near which a scan passed many tombstones and hidden rows. Its partition should be merged.
     pub(crate) littered: Option<Bytes>,
-    /// The time before which no such merge begins.
+    /// The earliest time at which the next merge for `littered` may start.
     pub(crate) littered_pause: Option<Instant>,
 }
 
 impl MergeWork {
-    /// Finds the work that earlier runs of the process left. `rows` are the pieces that the rows in redb map. Such a piece
-    /// dies with the next checkpoint if no live log maps it. All other keys before `incarnation` are unmapped.
+    /// Returns the deletions that earlier processes left unfinished.
+    ///
+    /// `rows` are the pieces that the group rows in redb map. If no live log maps such a piece, it is deleted
+    /// after the next checkpoint. All other keys in slots from before `incarnation` can be deleted at once,
+    /// unless a live log maps them.
     pub(crate) fn at_start(index: &mut LogIndex, rows: &[Piece], incarnation: u64) -> MergeWork {
         let live = index.groups.values().flat_map(|log| log.places.pieces());
         index.lifecycle.dying.extend(Piece::subtract(rows, live.clone()));

@@ -30,6 +30,6 @@ use std::sync::{Condvar, Mutex};
 pub(crate) struct Snapshots {
     pub(crate) readers: Mutex<Readers>,
     pub(crate) stagings: Mutex<Stagings>,
-    /// Staged rows became durable, or the store stops.
+    /// Notified when staged rows become durable, or when the store stops.
     pub(crate) staged: Condvar,
 }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
-/// Everyone who reads a snapshot.
+/// The readers of all open outgoing snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     pub(crate) open: Vec<Weak<Reader>>,
@@ -17,11 +17,11 @@ pub(crate) struct Readers {
 
 pub(crate) struct Reader {
     pub(crate) begun: Instant,
-    /// `None` once the snapshot is aborted.
+    /// The snapshot's unread rows, or `None` once the snapshot is aborted.
     pub(crate) rest: Mutex<Option<RemainingRows>>,
 }
 
-/// The rows that are still to be read.
+/// The rows of an outgoing snapshot that have not been read yet.
 pub(crate) struct RemainingRows {
     pub(crate) version: Arc<Version>,
     pub(crate) ranges: VecDeque<KeyRange>,

@@ -5,26 +5,28 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
-/// The space as it was last read. All figures are bytes.
+/// The latest measurements and estimates of disk space. All sizes are in bytes.
 #[derive(Debug)]
 pub(crate) struct SpaceLedger {
     /// The free space of the file system, or `u64::MAX` if the disk does not report it.
     pub(crate) free: AtomicU64,
-    /// The blocks of the state file.
+    /// The disk space that the state file occupies.
     pub(crate) used: AtomicU64,
-    /// An estimate of the pages that became free since the last sweep.
+    /// An estimate of the size of the pages that became free since the last sweep.
     freed: AtomicU64,
-    /// The entries that were accepted but not applied at the last count.
+    /// The size of the entries that were accepted but not yet applied when they were last counted.
     pub(crate) unapplied: AtomicU64,
-    /// The entries that were submitted since that count.
+    /// The size of the entries that were submitted since `unapplied` was last counted.
     pub(crate) appended: AtomicU64,
-    /// False once the file system has refused to punch a hole.
+    /// Whether the sweep can punch holes. Cleared once the file system has rejected an attempt.
     pub(crate) can_punch: AtomicBool,
-    /// Set periodically, so that a busy store is swept, too.
+    /// Requests a sweep. Set periodically, so that a busy store is also swept.
     pub(crate) wants_sweep: AtomicBool,
-    /// The free pages that the last sweep found but could not punch, plus `StateFile::written` at that time.
+    /// The size of the free pages that the last sweep found but could not punch, plus `StateFile::written` at
+    /// that time.
     pub(crate) unpunched: AtomicU64,
-    /// Set while checkpoints leave the ring's tail, because entries that peers need do not fit into the cold table.
+    /// Set while checkpoints do not advance the ring's tail, because the disk has no space to copy the
+    /// entries that peers need to the `cold` table.
     pub(crate) holds_tail: AtomicBool,
     /// Set while the merge thread has nothing to do.
     pub(crate) is_settled: AtomicBool,
@@ -36,22 +38,23 @@ pub(crate) struct SpaceLedger {
     pub(crate) reported: Mutex<SpaceReports>,
 }
 
-/// The reports to `Options::on_space`.
+/// Tracks the space levels that were reported to `Options::on_space`.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceReports {
-    /// The level of the last report, and its time.
+    /// The space level that was last reported. `at` holds the time of that report.
     pub(crate) level: Space,
     pub(crate) at: Option<Instant>,
-    /// The level at the last look.
+    /// The space level at the last check, which may not have been reported yet.
     pub(crate) seen: Space,
 }
 
-/// The state of the checkpoints that are written before their time.
+/// The state for deciding whether to start a checkpoint before the memtables are full.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyCheckpoints {
-    /// The checkpoints without new writes since space became short.
+    /// The number of consecutive checks that found the memtables empty while space was short. The first two
+    /// still start a checkpoint.
     pub(crate) settled: u64,
-    /// When tombstones were first seen in the active memtables.
+    /// The time at which tombstones were first seen in the active memtables.
     pub(crate) deletes_since: Option<Instant>,
 }
 

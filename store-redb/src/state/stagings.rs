@@ -8,19 +8,19 @@ use multiraft::{GroupId, StagingId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-/// Keys and values of a snapshot.
+/// A list of the keys and values in one piece of a snapshot.
 pub type Rows = Vec<(Bytes, Bytes)>;
 
-/// Snapshots that are being staged.
+/// The incoming snapshots that are being staged, and their rows that wait to be written.
 #[derive(Debug, Default)]
 pub(crate) struct Stagings {
     begun: u64,
     pub(crate) open: BTreeMap<StagingId, Stage>,
     waiting: VecDeque<StagedRows>,
     waiting_bytes: usize,
-    /// When a snapshot last did not fit on the disk.
+    /// The time at which a snapshot last failed to fit on the disk.
     overflowed: Option<Instant>,
-    /// The groups whose snapshots recently did not fit, and when.
+    /// The groups whose snapshots recently failed to fit on the disk, with the time of each failure.
     overflowed_groups: BTreeMap<GroupId, Instant>,
 }
 
@@ -29,17 +29,17 @@ pub(crate) struct Stage {
     pub(crate) slot: Slot,
     /// The group whose state the snapshot replaces, if that is known.
     replaced: Option<GroupId>,
-    /// The disk space that the durable pieces take.
+    /// The disk space that the snapshot's durable pieces take, in bytes.
     written_bytes: u64,
-    /// Pieces that are not durable yet.
+    /// The number of the snapshot's pieces that are not durable yet.
     pub(crate) pieces: usize,
-    /// A piece did not fit on the disk, so the snapshot never becomes durable.
+    /// Whether a piece did not fit on the disk. If so, the snapshot never becomes durable.
     pub(crate) has_overflowed: bool,
-    /// An install may use it: nobody holds it any more.
+    /// Whether the receiver has handed over the complete snapshot, so that an install may use it.
     pub(crate) is_handed_over: bool,
 }
 
-/// One piece of a snapshot, on its way to redb.
+/// One piece of an incoming snapshot that waits to be written to redb.
 #[derive(Debug)]
 pub(crate) struct StagedRows {
     staging: StagingId,
@@ -52,7 +52,8 @@ impl Stagings {
         self.open.len() >= STAGINGS_MAX
     }
 
-    /// Returns `true` if any snapshot has just overflowed, or one of `group` has done so recently.
+    /// Returns `true` if new snapshots must be refused, because any snapshot has just failed to fit on the
+    /// disk, or one of `group` has done so recently.
     pub(crate) fn is_paused(&mut self, group: Option<GroupId>) -> bool {
         self.overflowed_groups
             .retain(|_, at| at.elapsed() < GROUP_STAGING_PAUSE);
@@ -116,7 +117,8 @@ impl Stagings {
         stage.is_handed_over = true;
     }
 
-    /// For an install: nobody else will name it.
+    /// Removes a complete snapshot for its install, and returns the slot that holds its rows. Each snapshot
+    /// can be taken only once.
     pub(crate) fn take(&mut self, staging: StagingId) -> Slot {
         let stage = self.open.remove(&staging).filter(|stage| stage.is_handed_over);
         stage.expect("an install names a complete snapshot, once").slot
@@ -132,7 +134,8 @@ impl Stagings {
         stage.slot
     }
 
-    /// Adds `extents` to the sizes of the snapshots that `pieces` belong to. Returns the replaced group and the size of each.
+    /// Adds `extents` to the sizes of the snapshots that `pieces` belong to. Returns the replaced group and
+    /// the size of each.
     pub(crate) fn add_written(
         &mut self,
         pieces: &[StagedRows],
@@ -151,7 +154,7 @@ impl Stagings {
         sizes.collect()
     }
 
-    /// What the next transaction writes.
+    /// Removes and returns all waiting pieces, which the caller writes in the next transaction.
     pub(crate) fn take_waiting(&mut self) -> Vec<StagedRows> {
         self.waiting_bytes = 0;
         self.waiting.drain(..).collect()

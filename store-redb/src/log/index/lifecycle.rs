@@ -1,5 +1,9 @@
-//! Births, installs and tombstones: what each does to the index of logs once its record is durable, and which parent must be kept
-//! because a child's state is still made from its log. Recovery asks the same questions of the ring. Rules: `DESIGN.md`, "Lifecycle".
+//! Applies replica creations (births), snapshot installs and tombstones to the log index once their records
+//! are durable.
+//!
+//! This module also tracks which parents of splits must be kept, because a child's state still depends on
+//! replaying their logs. Recovery applies the same rules when it replays the ring. Section 6 of `DESIGN.md`,
+//! "Lifecycle", states the rules.
 
 use super::{GroupLog, LogIndex, SplitAt};
 use crate::format::span::{Piece, Places};
@@ -9,32 +13,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Who may be born, who needs whom, and what nobody needs any more.
+/// Tracks which replicas may be created, which splits are pending, and which data can be deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Lifecycle {
-    /// The lowest replica ids that may still be born.
+    /// The lowest replica ID that may still be created on this node, for each group that has a tombstone.
     pub(crate) tombstones: BTreeMap<GroupId, ReplicaId>,
-    /// Groups whose tombstone changed since the last checkpoint.
+    /// The groups whose tombstone has changed since the last checkpoint.
     pub(crate) unwritten: BTreeSet<GroupId>,
-    /// Children that were submitted and are not durable yet, and their parents.
+    /// Maps each child of a split whose creation is submitted, but not yet durable, to its parent.
     pub(crate) expected: BTreeMap<GroupId, GroupId>,
-    /// What some group's row maps for the last time: the next checkpoint's rows do not.
+    /// The pieces that a group has given up, but that a durable row may still map. They become dead with the
+    /// next checkpoint, unless another group maps them.
     pub(crate) dying: Vec<Piece>,
-    /// What no row maps: to be deleted.
+    /// The pieces that no durable row maps, whose data the merge thread can delete.
     pub(crate) dead: Vec<Piece>,
-    /// Rows of the cold table whose logs are gone.
+    /// The index ranges in the `cold` table that belong to removed or replaced logs, and must be deleted.
     pub(crate) gone_cold: Vec<(GroupId, Range<u64>)>,
 }
 
 impl Lifecycle {
-    /// True when a tombstone forbids this replica.
+    /// Returns `true` if a tombstone forbids creating `replica` of `group`.
     pub(crate) fn is_forbidden(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.tombstones
             .get(&group)
             .is_some_and(|lowest| replica < *lowest)
     }
 
-    /// Moves a tombstone forward. False: it says nothing new.
+    /// Records `tombstone`. Returns `false` if the group's existing tombstone already forbids the same
+    /// replicas.
     pub(crate) fn bury(&mut self, tombstone: Tombstone) -> bool {
         let Tombstone { group, lowest } = tombstone;
         let is_news = self.tombstones.get(&group).is_none_or(|known| *known < lowest);
@@ -45,7 +51,8 @@ impl Lifecycle {
         is_news
     }
 
-    /// A log ended: what it held in redb goes with the next checkpoints.
+    /// Schedules the deletion of the data and the cold entries of a removed or replaced `log`. The next
+    /// checkpoints carry it out.
     pub(crate) fn discard(&mut self, group: GroupId, log: &GroupLog) {
         self.dying.extend_from_slice(log.places.pieces());
         if let Some((first, last)) = log.cold {
@@ -54,19 +61,23 @@ impl Lifecycle {
     }
 }
 
-/// True when this birth is history to a group that is known already: it has a row, or was replaced by a later replica.
+/// Returns `true` if `birth` must not create a new log, because `log` already holds the same replica in an
+/// initialized state, or a later replica.
 pub(crate) fn is_known(log: &GroupLog, birth: &Birth) -> bool {
     log.replica > birth.replica || (log.replica == birth.replica && log.is_initialised())
 }
 
-/// True when a snapshot brings this log further. The commit mark is the ring's and the rows', so that every replay
-/// decides as the first time.
+/// Returns `true` if `snapshot` is ahead of this log's commit index and of its checkpointed state.
+///
+/// Both values come only from the ring and the group rows, so a replay makes the same decision as the
+/// original install.
 pub(crate) fn is_progress(log: &GroupLog, snapshot: EntryId) -> bool {
     snapshot.index > log.commit.max(log.checkpointed)
 }
 
 impl LogIndex {
-    /// A durable record says this. Returns what its worker must hear.
+    /// Applies a lifecycle event from a durable record. For a snapshot install, returns the worker to notify
+    /// and its completion.
     pub(crate) fn take_event(&mut self, event: Event, at: OpId) -> Option<(usize, Completion)> {
         match event {
             Event::Born(born) => self.bear(&born, at),
@@ -138,7 +149,7 @@ impl LogIndex {
         }
     }
 
-    /// False while some child of this group needs its replay.
+    /// Returns `true` if no child of a split depends on replaying the log of `group`.
     pub(crate) fn is_settled(&self, group: GroupId) -> bool {
         let mut children = self
             .groups
@@ -148,8 +159,11 @@ impl LogIndex {
         !children.any(|parent| parent == group) && !expected.any(|parent| *parent == group)
     }
 
-    /// Children whose state is not in redb with the next checkpoint: their parents froze, or were restored, before the
-    /// split, and what is frozen lacks what they applied since. A row would say that nobody need be replayed.
+    /// Returns the children of splits whose state the next checkpoint does not contain.
+    ///
+    /// Their parents were frozen or restored before the split, so the frozen memtables lack the entries that
+    /// the parents have applied since. The checkpoint must not write a row for such a child, because the row
+    /// would imply that the parent need not be replayed.
     pub(crate) fn children_ahead(&self) -> BTreeSet<GroupId> {
         let is_ahead = |split: SplitAt| {
             let parent = self.groups.get(&split.parent).expect("a parent is not removed");
@@ -162,7 +176,7 @@ impl LogIndex {
             .collect()
     }
 
-    /// What a split makes of the child.
+    /// Returns the effect that applying a split has on its child, which is `replica` of `group`.
     pub(crate) fn outcome_of(&self, group: GroupId, replica: ReplicaId) -> SplitOutcome {
         let is_known = |log: &GroupLog| log.replica == replica && log.is_initialised();
         match self.groups.get(&group) {
@@ -174,8 +188,11 @@ impl LogIndex {
         }
     }
 
-    /// Takes over what a worker froze. False: the row is of a log that ended since, or of a group whose record of birth
-    /// is not durable and will make a row of its own.
+    /// Records a `row` that a worker has frozen for a checkpoint. `moved` is the group's new key-to-slot
+    /// mapping, if it has changed.
+    ///
+    /// Returns `false` if the row is ignored. That happens if its log has been removed or replaced since, or
+    /// if the record of the group's creation is not durable yet and will produce a row of its own.
     pub(crate) fn froze(&mut self, row: &GroupRow, moved: Option<&Arc<Places>>) -> bool {
         let group = row.group;
         if self.lifecycle.is_forbidden(group, row.replica) {
@@ -198,8 +215,9 @@ impl LogIndex {
         true
     }
 
-    /// Split off since the last checkpoint: its parent's row no longer holds its keys, so its own row must, though the
-    /// record of its birth is not durable yet.
+    /// Creates the log of a split's child from its frozen `row`, before the record of its creation is
+    /// durable. The checkpoint must include the child's row, because the parent's row no longer maps the
+    /// child's keys.
     fn bear_by_row(&mut self, row: &GroupRow, places: &Arc<Places>) {
         let mut log = GroupLog::of_row(row, Arc::clone(places), self.durable);
         if let Some(before) = self.groups.remove(&row.group) {
@@ -209,7 +227,8 @@ impl LogIndex {
         self.groups.insert(row.group, log);
     }
 
-    /// What no row maps once the rows of the index as it is now are durable.
+    /// Clears `Lifecycle::dying`, and returns the parts of it that no group in the index maps. They are dead
+    /// once the current rows are durable.
     pub(crate) fn take_dying(&mut self) -> Vec<Piece> {
         let dying = std::mem::take(&mut self.lifecycle.dying);
         if dying.is_empty() {
@@ -220,7 +239,8 @@ impl LogIndex {
 }
 
 impl GroupLog {
-    /// The record of a birth comes after the row that holds it.
+    /// Handles the creation record of a split's child that arrives after the child was already added to the
+    /// index.
     fn on_known_birth(&mut self, birth: &Birth) {
         let Some(split) = birth.split else {
             panic!("{} is born twice as {}", birth.group, birth.replica);
@@ -231,7 +251,8 @@ impl GroupLog {
         }
     }
 
-    /// Takes the place of another log of the same group.
+    /// Carries over the state of `before`, the same group's log that this one replaces. If both belong to the
+    /// same replica, the newer term and vote are kept.
     pub(crate) fn succeed(&mut self, before: &GroupLog) {
         if before.replica == self.replica {
             self.keep_promises(before.hard_state);
@@ -240,15 +261,15 @@ impl GroupLog {
     }
 }
 
-/// What a split makes of the child on this node.
+/// The effect that applying a split has on its child on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitOutcome {
-    /// It begins to exist.
+    /// The split creates the child's replica.
     Born,
-    /// It was born before a restart, and this replay makes its state again.
+    /// The child was created before a restart, and this replay of the split rebuilds its state.
     Replayed,
-    /// It has a state of its own already: this is a replay that says nothing about it.
+    /// The child already has a state of its own, so this replay of the split does not affect it.
     Known,
-    /// It existed and was removed: a tombstone forbids it.
+    /// The child's replica was removed. A tombstone or a later replica forbids creating it again.
     Forbidden,
 }

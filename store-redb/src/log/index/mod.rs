@@ -1,5 +1,8 @@
-//! What the store knows in memory about each group's log: where its live entries lie, its hard state and marks.
-//! Positions only, no entry bytes; filled by the committer and by recovery, read by fetches and checkpoints.
+//! The in-memory index of each group's log.
+//!
+//! For each group, the index holds the hard state, the commit and applied indexes, and the location of every
+//! *live* entry, which is one that has been neither truncated nor replaced. It does not hold the entries
+//! themselves. The committer and recovery update the index, and fetches and checkpoints read it.
 //!
 //! * `lifecycle.rs` applies replica creations, snapshot installs and tombstones to the index.
 //! * `plan.rs` decides which parts of the index a checkpoint writes.
@@ -22,17 +25,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Where one entry's bytes lie: in a record of the ring, or in the cold table. 16 bytes, as there are many.
+/// The location of an entry, either in a record of the ring or in the `cold` table. It is packed into 16
+/// bytes, because the index holds one for every live entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryLocation {
-    /// The record's number; 0 for the cold table (records count from 1).
+    /// The sequence number of the entry's record, or 0 if the entry is in the `cold` table. Records are
+    /// numbered from 1.
     sequence: u64,
-    /// Ring offset in the upper 40 bits, length in the lower 24.
+    /// The entry's ring offset in the upper 40 bits, and its length in the lower 24 bits.
     packed: u64,
 }
 
 impl EntryLocation {
-    /// In the cold table, under (group, index).
+    /// The location of an entry in the `cold` table, where its key is its group and index.
     pub(crate) const COLD: EntryLocation = EntryLocation {
         sequence: 0,
         packed: 0,
@@ -62,25 +67,29 @@ impl EntryLocation {
     }
 }
 
-/// All groups, and up to where the log is durable. One lock covers both, so that a checkpoint sees them agree.
+/// The logs of all groups, and the position up to which the ring is durable. One lock covers both, so that a
+/// checkpoint sees a consistent state.
 #[derive(Debug, Default)]
 pub(crate) struct LogIndex {
     pub(crate) groups: BTreeMap<GroupId, GroupLog>,
-    /// Where the next record goes at the earliest, and its number: everything before is durable and indexed.
+    /// The earliest offset for the next record, and that record's number. All earlier records are durable and
+    /// indexed.
     pub(crate) durable: Position,
-    /// `durable` as the last checkpoint saw it: the next one moves the tail there.
+    /// The value of `durable` at the last checkpoint. The next checkpoint moves the ring's tail to this
+    /// position.
     pub(crate) captured: Position,
-    /// Counts releases of ring space: what was read before and after the same count was not overwritten meanwhile.
+    /// The number of times that ring space was released. If it is unchanged after a read from the ring, the
+    /// data was not overwritten during the read.
     pub(crate) releases: u64,
-    /// Who may be born, who needs whom, and what nobody needs any more.
+    /// The tombstones, the pending splits, and the data that waits to be deleted.
     pub(crate) lifecycle: Lifecycle,
 }
 
-/// The entry that a group was split off by.
+/// Identifies the split entry in a parent's log that created a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SplitAt {
     pub(crate) parent: GroupId,
-    /// In the parent's log.
+    /// The index of the split entry in the parent's log.
     pub(crate) at: Index,
 }
 
@@ -91,40 +100,46 @@ impl From<Split> for SplitAt {
     }
 }
 
-/// One group's log.
+/// The index of one group's log, together with the group's metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupLog {
     pub(crate) replica: ReplicaId,
-    /// The birth or install that this log began with: what the ring says of the group before is history.
+    /// The op that started this log, which is a replica creation or a snapshot install. Recovery ignores the
+    /// group's earlier ops.
     pub(crate) began: OpId,
-    /// Where its data lives, as of `applied`.
+    /// The group's key-to-slot mapping as of `applied`.
     pub(crate) places: Arc<Places>,
-    /// What another group must be replayed past to make this one's state, until a durable row holds it.
+    /// The split entry that created this group, until a durable checkpoint holds the group's row. Before
+    /// that, the group's state can only be rebuilt by replaying the parent past this entry.
     pub(crate) parent: Option<SplitAt>,
-    /// A durable checkpoint holds a row of this replica.
+    /// Whether a durable checkpoint holds a row of this replica.
     pub(crate) has_row: bool,
     pub(crate) hard_state: HardState,
     pub(crate) commit: Index,
     pub(crate) descriptor: Bytes,
-    /// What the state in redb reflects, as of the last row.
+    /// The last applied entry that a worker has frozen for a checkpoint. That checkpoint may not be durable
+    /// yet.
     pub(crate) applied: EntryId,
-    /// What the state in redb durably reflects: the log may be truncated up to here.
+    /// The index of the last entry that a durable checkpoint reflects. The log may be truncated up to this
+    /// index.
     pub(crate) checkpointed: Index,
-    /// The log up to here is gone.
+    /// The last entry that was truncated from the log.
     pub(crate) truncated: EntryId,
     /// The membership as of `truncated`.
     pub(crate) membership: Membership,
-    /// Memberships in live entries, in index order.
+    /// The memberships in the live entries, in index order.
     pub(crate) memberships: VecDeque<(Index, Membership)>,
-    /// From `truncated.index + 1` on. Cold ones first; then in record order.
+    /// The locations of the live entries, starting at `truncated.index + 1`. Entries in the `cold` table come
+    /// first, and the others follow in record order.
     entries: VecDeque<EntryLocation>,
-    /// The live entries' terms: each run's first index and its term.
+    /// The terms of the live entries, run-length encoded as the first index of each term and that term.
     terms: VecDeque<(Index, Term)>,
-    /// Rows that the cold table holds, as of the last checkpoint.
+    /// The first and the last index of this group's entries in the `cold` table, as of the last checkpoint.
     pub(crate) cold: Option<(Index, Index)>,
-    /// Changed since its last row.
+    /// Whether the log has changed since a checkpoint last wrote the group's row.
     pub(crate) is_dirty: bool,
-    /// Counts truncations and replaced entries.
+    /// A counter that is incremented whenever entries are truncated or replaced. A fetch uses it to detect a
+    /// concurrent change.
     pub(crate) changes: u64,
 }
 
@@ -149,7 +164,7 @@ impl GroupLog {
         }
     }
 
-    /// The log after a snapshot took the place of `before`.
+    /// Returns the empty log that replaces `before` when a snapshot is installed.
     pub(crate) fn installed(installed: &InstallEvent, began: OpId, before: &GroupLog) -> GroupLog {
         let install = &installed.install;
         GroupLog {
@@ -167,7 +182,7 @@ impl GroupLog {
         }
     }
 
-    /// The log of a newborn group that is checkpointed before the record of its birth is durable.
+    /// Returns the log of a new group whose row is checkpointed before the record of its creation is durable.
     pub(crate) fn of_row(row: &GroupRow, places: Arc<Places>, next: Position) -> GroupLog {
         let began = OpId {
             sequence: next.sequence,
@@ -179,7 +194,7 @@ impl GroupLog {
         }
     }
 
-    /// An empty log behind `base`.
+    /// Returns an empty log whose first entry will follow `base`.
     fn begin(
         replica: ReplicaId,
         began: OpId,
@@ -212,17 +227,19 @@ impl GroupLog {
         }
     }
 
-    /// False: it only keeps a vote; it has neither members nor state yet.
+    /// Returns `false` if the replica has neither a membership nor a state yet, and only stores its term and
+    /// vote.
     pub(crate) fn is_initialised(&self) -> bool {
         self.truncated != EntryId::ZERO || !self.membership.nodes.is_empty()
     }
 
-    /// True when a row that was frozen before this log began says nothing about it.
+    /// Returns `true` if `row` was frozen before this log began, and therefore does not describe it.
     pub(crate) fn is_newer_than(&self, row: &GroupRow) -> bool {
         self.replica > row.replica || self.truncated.index > row.applied.index
     }
 
-    /// Of two promises of the same replica the later one: terms only grow, and a vote within a term stays.
+    /// Adopts the same replica's hard state `before` if it is newer than the current one. A term never
+    /// decreases, and a vote is never withdrawn within its term.
     pub(crate) fn keep_promises(&mut self, before: HardState) {
         if before.term > self.hard_state.term
             || (before.term == self.hard_state.term && before.vote.is_some())
@@ -232,7 +249,7 @@ impl GroupLog {
         }
     }
 
-    /// The membership as of `applied`.
+    /// Returns the membership as of `applied`.
     pub(crate) fn applied_membership(&self) -> &Membership {
         let upto = self
             .memberships
@@ -243,18 +260,18 @@ impl GroupLog {
         }
     }
 
-    /// The last live entry's index; `truncated` when there is none.
+    /// Returns the index of the last live entry, or the index of `truncated` if the log is empty.
     pub(crate) fn last(&self) -> Index {
         Index(self.truncated.index.0 + self.entries.len() as u64)
     }
 
-    /// The entry's place, if it is live.
+    /// Returns the location of the entry at `index`, or `None` if the log does not contain it.
     pub(crate) fn placed(&self, index: Index) -> Option<EntryLocation> {
         let number = index.0.checked_sub(self.truncated.index.0 + 1)?;
         self.entries.get(usize::try_from(number).ok()?).copied()
     }
 
-    /// The term of a live entry.
+    /// Returns the term of the entry at `index`, which must be in the log.
     pub(crate) fn term(&self, index: Index) -> Term {
         assert!(self.placed(index).is_some(), "{index} is not live");
         let run = self.terms.partition_point(|(first, _)| *first <= index);
@@ -264,8 +281,10 @@ impl GroupLog {
         .1
     }
 
-    /// Takes over a durable term, vote and commit mark. They may be older than what is known: what a mere voter wrote
-    /// can become durable after the row in which a split made it a member, with the term of the split.
+    /// Records a durable hard state and commit index, unless they are older than the current ones.
+    ///
+    /// They can be older after a split. An uninitialized replica's write may become durable after the row
+    /// that made it a member, and that row has the term of the split.
     pub(crate) fn mark(&mut self, hard_state: Option<HardState>, commit: Index) {
         if let Some(hard_state) = hard_state {
             self.keep_promises(hard_state);
@@ -274,7 +293,7 @@ impl GroupLog {
         self.is_dirty = true;
     }
 
-    /// Takes over durable entries of one record: they replace everything at and after the first one's index.
+    /// Appends the durable `entries` of one record. They replace any entries from the first one's index on.
     pub(crate) fn append(&mut self, record: Position, entries: &[PlacedEntry]) {
         let Some(first) = entries.first() else { return };
         self.cut(first.id.index);
@@ -287,7 +306,7 @@ impl GroupLog {
         }
     }
 
-    /// Adds one entry at the end.
+    /// Appends the location of one entry, which must directly follow the last entry.
     pub(crate) fn push(&mut self, id: EntryId, placed: EntryLocation) {
         assert_eq!(id.index, self.last().next(), "the log has no gaps");
         if self.terms.back().is_none_or(|(_, term)| *term != id.term) {
@@ -297,7 +316,7 @@ impl GroupLog {
         self.is_dirty = true;
     }
 
-    /// Drops entries from `from` on.
+    /// Removes the entries from index `from` on.
     pub(crate) fn cut(&mut self, from: Index) {
         assert!(
             from > self.truncated.index,
@@ -323,7 +342,7 @@ impl GroupLog {
         self.changes += 1;
     }
 
-    /// Drops entries up to and including `index`, but none that the state in redb does not reflect.
+    /// Removes the entries up to and including `index`, but keeps any that no durable checkpoint reflects.
     pub(crate) fn truncate(&mut self, index: Index) {
         let index = index.min(self.checkpointed).min(self.last());
         if index <= self.truncated.index {
@@ -341,7 +360,7 @@ impl GroupLog {
         self.changes += 1;
     }
 
-    /// The first run must begin at the first live entry.
+    /// Removes the terms of truncated entries, so that `terms` starts at the first live entry.
     fn drop_terms(&mut self) {
         let first = self.truncated.index.next();
         let runs_before = self.terms.partition_point(|(start, _)| *start <= first);
@@ -353,7 +372,7 @@ impl GroupLog {
         }
     }
 
-    /// Takes over what a worker froze.
+    /// Records the applied entry and the descriptor from the `row` that a worker has frozen for a checkpoint.
     pub(crate) fn froze(&mut self, row: &GroupRow) {
         assert_eq!(
             row.replica, self.replica,
@@ -371,8 +390,8 @@ impl GroupLog {
         self.is_dirty = true;
     }
 
-    /// The live entries that lie in records before `bound`, cold ones included: what must be in the cold table before
-    /// the ring's tail may move there.
+    /// Returns the indexes of the live entries that are in records before `bound` or are already cold. These
+    /// entries must be in the `cold` table before the ring's tail can move to `bound`.
     pub(crate) fn before(&self, bound: Position) -> Option<RangeInclusive<Index>> {
         let count = self
             .entries
@@ -381,7 +400,8 @@ impl GroupLog {
         (count > 0).then(|| first..=Index(self.truncated.index.0 + count as u64))
     }
 
-    /// The entry is in the cold table now, unless it was replaced since.
+    /// Records that the entry at `index` was copied from the location `was` to the `cold` table. Does nothing
+    /// if the entry has been replaced or truncated since.
     pub(crate) fn spilled(&mut self, index: Index, was: EntryLocation) {
         let Some(number) = index.0.checked_sub(self.truncated.index.0 + 1) else {
             return;
@@ -392,7 +412,7 @@ impl GroupLog {
         }
     }
 
-    /// The group's row in redb.
+    /// Encodes the group's row for the table `groups`.
     pub(crate) fn encode_row(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_varint(&mut out, self.replica.0);
@@ -410,7 +430,7 @@ impl GroupLog {
     }
 }
 
-/// A group's row as it stands in redb.
+/// A decoded row of the table `groups`.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) replica: ReplicaId,
@@ -420,22 +440,23 @@ pub(crate) struct Row {
     pub(crate) commit: Index,
     pub(crate) applied: EntryId,
     pub(crate) truncated: EntryId,
-    /// As of `truncated`.
+    /// The membership as of `truncated`.
     pub(crate) membership: Membership,
-    /// As of `applied`.
+    /// The membership as of `applied`.
     pub(crate) applied_membership: Membership,
     pub(crate) descriptor: Bytes,
 }
 
 impl Row {
-    /// Reads what `GroupLog::encode_row` wrote.
+    /// Decodes a row that `GroupLog::encode_row` wrote.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Row, Malformed> {
         let mut reader = Reader::new(bytes);
         let row = Row {
             replica: ReplicaId(reader.varint()?),
             began: OpId {
                 sequence: reader.varint()?,
-                number: u32::try_from(reader.varint()?).map_err(|_| Malformed("an op's number"))?,
+                number: u32::try_from(reader.varint()?)
+                    .map_err(|_| Malformed("an op number has more than 32 bits"))?,
             },
             places: Places::read(&mut reader)?,
             hard_state: reader.hard_state()?,
@@ -448,11 +469,11 @@ impl Row {
         };
         match reader.is_empty() && row.truncated.index <= row.applied.index {
             true => Ok(row),
-            false => Err(Malformed("a group's row contradicts itself")),
+            false => Err(Malformed("a group's row is inconsistent")),
         }
     }
 
-    /// The log that it stands for; its entries are added by recovery.
+    /// Converts the row into a log without entries. Recovery adds the entries afterwards.
     pub(crate) fn into_log(self) -> GroupLog {
         GroupLog {
             has_row: true,
@@ -474,7 +495,8 @@ impl Row {
 }
 
 impl LogIndex {
-    /// Takes over what a durable record holds; returns what workers hear beside the acknowledgements.
+    /// Applies the ops of a durable record to the index. Returns the completions of its snapshot installs,
+    /// each with the worker that must receive it.
     pub(crate) fn take(&mut self, record: &mut Record, at: Position) -> Vec<(usize, Completion)> {
         let mut told = Vec::new();
         let mut changes = std::mem::take(&mut record.changes);

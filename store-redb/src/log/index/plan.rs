@@ -7,30 +7,32 @@ use crate::format::span::Piece;
 use multiraft::{GroupId, Index, ReplicaId};
 use std::ops::Range;
 
-/// Everything a checkpoint writes besides the data, as of one look at the index.
+/// Everything that a checkpoint writes besides the memtables' data, taken from one consistent view of the log
+/// index.
 #[derive(Debug)]
 pub(crate) struct CheckpointPlan {
     pub(crate) rows: Vec<(GroupId, ReplicaId, Vec<u8>)>,
     pub(crate) tombstones: Vec<(GroupId, ReplicaId)>,
-    /// Groups that have no row any more.
+    /// The removed groups, whose rows the checkpoint deletes.
     pub(crate) gone: Vec<GroupId>,
-    /// What no row maps once this plan is durable.
+    /// The pieces that no group's row maps once this plan is durable.
     died: Vec<Piece>,
-    /// Entries to copy to the cold table.
+    /// The entries to copy from the ring to the `cold` table.
     pub(crate) spill: Vec<(GroupId, Index, EntryLocation)>,
-    /// Rows of the cold table to remove.
+    /// The index ranges to delete from the `cold` table, for each group.
     pub(crate) remove: Vec<(GroupId, Range<u64>)>,
-    /// What the cold table holds afterwards.
+    /// The first and the last index that the `cold` table holds afterwards, for each group whose range
+    /// changes.
     cold: Vec<(GroupId, Option<(Index, Index)>)>,
-    /// Where the tail goes.
+    /// The new position of the ring's tail.
     pub(crate) bound: Position,
-    /// The rows reflect every record before this one.
+    /// The number of the first log record that the group rows do not reflect.
     pub(crate) reflected: u64,
 }
 
 impl LogIndex {
-    /// Returns an upper bound of the disk space for the entries that the next checkpoint would copy to the cold table. redb
-    /// may leave half of a page empty.
+    /// Returns an upper bound of the disk space for the entries that the next checkpoint would copy to the
+    /// cold table. redb may leave half of a page empty.
     pub(crate) fn spill_bound(&self) -> u64 {
         const ROW_BYTES: u64 = 32;
         let entries = self.groups.values().flat_map(|log| {
@@ -47,8 +49,8 @@ impl LogIndex {
             .sum()
     }
 
-    /// Decides what must be written so that everything before `bound` (or before the place that the last checkpoint
-    /// saw) is no longer needed.
+    /// Returns what a checkpoint must write so that the records before `bound` are no longer needed. If
+    /// `bound` is `None`, uses the durable end of the log at the previous checkpoint.
     pub(crate) fn plan(&mut self, bound: Option<Position>) -> CheckpointPlan {
         let bound = bound.unwrap_or(self.captured);
         let ahead = self.children_ahead();
@@ -91,20 +93,20 @@ impl LogIndex {
                 .into_iter()
                 .filter(|group| !self.groups.contains_key(group)),
         );
-        // The records of their births stay until a checkpoint has their rows.
+        // While a child of a split has no row, keep the tail before the record of its creation.
         if ahead.is_empty() {
             self.captured = self.durable;
         }
         plan
     }
 
-    /// The plan is durable.
+    /// Updates the index after the checkpoint for `plan` has become durable.
     pub(crate) fn stored(&mut self, plan: &CheckpointPlan) {
         self.releases += 1;
         for (group, cold) in &plan.cold {
             match (self.groups.get_mut(group), cold) {
                 (Some(log), cold) => log.cold = *cold,
-                // Removed while the plan was being written.
+                // The group was removed while the checkpoint was being written.
                 (None, Some((first, last))) => self.lifecycle.gone_cold.push((*group, first.0..last.0 + 1)),
                 (None, None) => {}
             }
@@ -127,7 +129,8 @@ impl LogIndex {
     }
 }
 
-/// Indexes in the cold table's old range that are not in its new one.
+/// Returns the index ranges that are in a group's `old` range in the `cold` table, but not in its `new`
+/// range.
 fn stale(old: Option<(Index, Index)>, new: Option<(Index, Index)>) -> impl Iterator<Item = Range<u64>> {
     let old = old.map_or(0..0, |(first, last)| first.0..last.0 + 1);
     let new = new.map_or(old.end..old.end, |(first, last)| first.0..last.0 + 1);

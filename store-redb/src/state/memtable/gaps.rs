@@ -1,8 +1,11 @@
-//! Gaps: stretches of a slot in which every key was removed. Removed keys stay in the memtables and in the runs until a
-//! merge drops them, and a scan walks over each of them. A scan that begins at the same place again and again, as the expiry of keys
-//! does, would walk over more of them each time. So a scan remembers the long gaps that it met, and later ones step over them.
+//! Remembers *gaps*, which are ranges of a slot in which every key was deleted, so that scans can skip them.
 //!
-//! This is the store's business alone. The state machine knows nothing of it, so replicas of all versions purge the same keys.
+//! Deleted keys stay in the memtables and in the runs until a merge drops them, and a scan has to pass each
+//! of them. A scan that repeatedly starts at the same key, as key expiry does, would pass more of them each
+//! time. Each scan therefore records the long gaps that it finds, and later scans skip them.
+//!
+//! Gaps are internal to the store and do not change the result of a scan, so replicas of all versions purge
+//! the same keys.
 
 use super::{Key, Memtable};
 use crate::format::slot::Slot;
@@ -13,18 +16,19 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// The known gaps of one worker's slots. They never touch or overlap.
+/// The known gaps (ranges of deleted keys) in one worker's slots. Gaps never touch or overlap.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     slots: BTreeMap<Slot, BTreeMap<Key, Key>>,
-    /// The starts of the gaps that hold many stored tombstones, which the memtables do not show.
+    /// The start keys of the gaps that contain many tombstones in the runs. Those tombstones are not visible
+    /// in the memtables.
     stored: BTreeSet<(Slot, Key)>,
-    /// Removed keys that scans walked over until now.
+    /// The total number of deleted keys that scans have passed one by one.
     pub(crate) walked_over: u64,
 }
 
 impl Gaps {
-    /// Returns the gap in `span` that a scan in this direction meets first.
+    /// Returns the first gap that a scan of `span` in `direction` reaches.
     fn first(&self, slot: Slot, span: &Span, direction: Direction) -> Option<(&Key, &Key)> {
         let gaps = self.slots.get(&slot)?;
         let end = span.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -33,7 +37,8 @@ impl Gaps {
         direction.next(&mut around.into_iter().chain(inside))
     }
 
-    /// Returns the parts of a piece that a scan has to look at, each with the gap that the scan passes before it.
+    /// Returns the parts of `whole` that lie between gaps, in scan order. Each part comes with the gap that
+    /// the scan skips before it.
     pub(crate) fn between<'g>(
         &'g self,
         whole: &Piece,
@@ -61,7 +66,8 @@ impl Gaps {
         })
     }
 
-    /// Remembers the gaps that a scan of this piece met. `is_complete` is true if it reached the end of the piece.
+    /// Records the gaps that a scan of `piece` found. `is_complete` is true if the scan reached the end of
+    /// the piece.
     pub(crate) fn learn(&mut self, piece: &Piece, mut removed: RemovedKeys, is_complete: bool) {
         match (is_complete, removed.direction, &piece.span.end) {
             (true, Direction::Forward, Some(end)) => removed.end(end),
@@ -83,7 +89,7 @@ impl Gaps {
             start = start.min(from);
         }
         if gaps.len() >= GAPS_MAX {
-            gaps.clear(); // most are of no use any more after a checkpoint; scans find the others again
+            gaps.clear(); // most are obsolete after a checkpoint, and scans find the rest again
             self.stored.retain(|(of, _)| *of != slot);
         }
         if is_stored {
@@ -92,7 +98,8 @@ impl Gaps {
         gaps.insert(start, end);
     }
 
-    /// A key is being written. What is left of its gap on either side is kept if it is still worth it.
+    /// Splits the gap that contains `key`, because the key is being written. Keeps the part on each side only
+    /// if it still holds many deleted keys.
     pub(crate) fn fill(&mut self, slot: Slot, key: &[u8], tables: [Option<&Memtable>; 2]) {
         let Some(gaps) = self.slots.get_mut(&slot) else {
             return;
@@ -103,7 +110,8 @@ impl Gaps {
         let (start, end) = (start.clone(), end.clone());
         gaps.remove(&start);
         let key = Key::from_slice(key);
-        // Stored tombstones are taken to lie before the new key, as they do in a queue. If not, a scan finds them again.
+        // Assume that the tombstones in the runs precede the new key, as they do in a queue. If they follow
+        // it, a later scan finds them again.
         let is_stored = self.stored.remove(&(slot, start.clone())) && start < key;
         if is_stored {
             self.stored.insert((slot, start.clone()));
@@ -115,7 +123,8 @@ impl Gaps {
         }
     }
 
-    /// A key is being removed: the gaps that it kept apart are one again.
+    /// Extends the gap that ends at `key`, because the key is being deleted. Joins it with the following gap
+    /// if the two then touch.
     pub(crate) fn widen(&mut self, slot: Slot, key: &[u8]) {
         let Some(gaps) = self.slots.get_mut(&slot) else {
             return;
@@ -131,27 +140,28 @@ impl Gaps {
         gaps.insert(start, end);
     }
 
-    /// Nothing is known of this slot any more.
+    /// Removes all gaps of `slot`.
     pub(crate) fn forget(&mut self, slot: Slot) {
         self.slots.remove(&slot);
         self.stored.retain(|(of, _)| *of != slot);
     }
 }
 
-/// The last gap that begins at this key or before it.
+/// Returns the last gap that starts at or before `key`.
 fn last_from<'g>(gaps: &'g BTreeMap<Key, Key>, key: &[u8]) -> Option<(&'g Key, &'g Key)> {
     let until = (Bound::Unbounded, Bound::Included(key));
     gaps.range::<[u8], _>(until).next_back()
 }
 
-/// The first key there can be behind this one.
+/// Returns the smallest key that is greater than `key`.
 fn behind(key: &[u8]) -> Key {
     let mut next = Key::from_slice(key);
     next.push(0);
     next
 }
 
-/// True if a scan would walk over many removed keys there. Looks at no more of them than it must.
+/// Returns `true` if the memtables hold at least `GAP_KEYS_MIN` keys from `start` to `end`. Stops counting at
+/// that number.
 fn is_long(slot: Slot, start: &Key, end: &Key, tables: [Option<&Memtable>; 2]) -> bool {
     if start >= end {
         return false;
@@ -165,16 +175,17 @@ fn is_long(slot: Slot, start: &Key, end: &Key, tables: [Option<&Memtable>; 2]) -
     keys.take(GAP_KEYS_MIN).count() == GAP_KEYS_MIN
 }
 
-/// The removed keys that a scan walks over.
+/// Collects the gaps that one scan finds while it passes deleted keys.
 #[derive(Debug)]
 pub(crate) struct RemovedKeys {
     direction: Direction,
-    /// The keys without a value that the scan has just passed, from the lowest up to the end.
+    /// The range of the consecutive deleted keys that the scan has just passed, as its lowest key and its
+    /// exclusive end.
     streak: Option<(Key, Key)>,
     in_a_row: usize,
-    /// The part of `in_a_row` that is stored tombstones.
+    /// The number of keys counted in `in_a_row` whose tombstones are in the runs.
     stored: usize,
-    /// Each gap, and whether it holds many stored tombstones.
+    /// The gaps found so far, each with a flag that is set if it contains many tombstones in the runs.
     found: Vec<((Key, Key), bool)>,
     all: u64,
 }
@@ -191,7 +202,7 @@ impl RemovedKeys {
         }
     }
 
-    /// Records a removed key. `is_stored` is true if its tombstone is in a run.
+    /// Records a deleted key that the scan has passed. `is_stored` is true if its tombstone is in a run.
     pub(crate) fn pass(&mut self, key: &[u8], is_stored: bool) {
         self.extend(key, behind(key));
         self.in_a_row += 1;
@@ -199,7 +210,7 @@ impl RemovedKeys {
         self.all += 1;
     }
 
-    /// Records that the scan has stepped over a known gap. The keys that follow may make it longer.
+    /// Records that the scan has skipped a known gap. The deleted keys that follow may extend that gap.
     pub(crate) fn step_over(&mut self, gap: Option<(&Key, &Key)>) {
         if let Some((start, end)) = gap {
             self.extend(start, end.clone());
@@ -215,7 +226,8 @@ impl RemovedKeys {
         }
     }
 
-    /// Records a key that has a value, or the end of a forward scan.
+    /// Ends the current streak of deleted keys at `key`, which is a key with a value or the end of a forward
+    /// scan.
     pub(crate) fn end(&mut self, key: &[u8]) {
         match (&mut self.streak, self.direction) {
             (Some(streak), Direction::Forward) => streak.1 = Key::from_slice(key),
@@ -225,7 +237,7 @@ impl RemovedKeys {
         self.close();
     }
 
-    /// Ends the streak at the last key that was passed.
+    /// Ends the current streak of deleted keys, and records it as a gap if it is long enough.
     fn close(&mut self) {
         let is_long = std::mem::take(&mut self.in_a_row) >= GAP_KEYS_MIN;
         let is_stored = std::mem::take(&mut self.stored) >= GAP_KEYS_MIN;

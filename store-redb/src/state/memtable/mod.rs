@@ -1,5 +1,9 @@
-//! One worker's memtables: what was applied and no checkpoint holds yet. Shared between the worker, which writes and
-//! freezes them, and the checkpoint, which takes what is frozen. Knows nothing of the log.
+//! Holds one worker's memtables, which contain the applied writes that no checkpoint has stored yet.
+//!
+//! The worker writes to the *active* memtable. When a checkpoint starts, the worker freezes that memtable and
+//! starts a new one. The checkpoint thread then flushes the *frozen* memtable to the runs. A read looks at
+//! the active memtable, the frozen memtable and the runs, in that order. This module does not depend on the
+//! log.
 //!
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
 //! * `totals.rs` holds the memtables of all workers and their total size.
@@ -19,22 +23,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-/// A key of ordinary length lies in the tree's own nodes: a comparison that follows a pointer is a cache miss.
+/// A memtable key. Short keys are stored inline in the tree's nodes, because following a pointer for a
+/// comparison costs a cache miss.
 pub(crate) type Key = SmallVec<[u8; KEY_BYTES_INLINE]>;
 
-/// Keys and their values; `None`: removed.
+/// The keys of one slot with their values. A value of `None` is a tombstone.
 pub(crate) type Pairs = BTreeMap<Key, Option<Bytes>>;
 
-/// How much memtables hold.
+/// The size of one or more memtables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Size {
-    /// Keys written or removed.
+    /// The number of keys that were written or deleted.
     pub(crate) entries: u64,
-    /// What they take in memory, roughly.
+    /// The approximate memory use, in bytes.
     pub(crate) bytes: u64,
-    /// The part of `bytes` that is keys.
+    /// The total length of the keys, which is included in `bytes`.
     pub(crate) key_bytes: u64,
-    /// The number of removals.
+    /// The number of deletes.
     pub(crate) tombstones: u64,
 }
 
@@ -47,49 +52,50 @@ impl AddAssign for Size {
     }
 }
 
-/// How far one group's part of a memtable goes.
+/// Tracks which log entries of one group a memtable reflects.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The last entry reflected, as far as the state machine said.
+    /// The last entry that the state machine has marked as applied.
     pub(crate) applied: Option<EntryId>,
-    /// True when something was written since `applied` was told.
+    /// Whether the group has written anything since `applied` was last set.
     pub(crate) is_unmarked: bool,
-    /// True when something was written at all.
+    /// Whether the group has written anything to this memtable.
     pub(crate) is_written: bool,
 }
 
-/// A memtable: all groups of a worker. Writes are kept by slot, not by group: a group split off another one finds
-/// what was applied to its keys before.
+/// The applied writes of all groups of one worker.
+///
+/// Writes are keyed by slot instead of by group, so the child of a split sees the earlier writes to its keys.
 #[derive(Debug, Default)]
 pub(crate) struct Memtable {
     pub(crate) slots: BTreeMap<Slot, Pairs>,
     pub(crate) groups: BTreeMap<GroupId, Progress>,
-    /// Where the keys of these groups live now: it changed since the last freeze.
+    /// The new key-to-slot mappings of the groups whose mapping has changed since the last freeze.
     pub(crate) moved: BTreeMap<GroupId, Arc<Places>>,
-    /// What older tables say about these groups is void.
+    /// The groups that were removed or replaced. Their progress and mappings in older memtables are obsolete.
     dropped: BTreeSet<GroupId>,
-    /// How much was written; what was dropped since still counts.
+    /// The size of all writes to this memtable, including those of groups that were dropped later.
     pub(crate) size: Size,
 }
 
-/// A memtable that belongs to a cut.
+/// A memtable that was frozen for a checkpoint, and accepts no more writes.
 #[derive(Debug)]
 pub(crate) struct Frozen {
     pub(crate) cut: CutId,
     pub(crate) table: Memtable,
 }
 
-/// Everything one worker's reads look at.
+/// The memtables of one worker, together with everything else that its reads need.
 #[derive(Default)]
 pub(crate) struct WorkerMemtables {
-    /// Where each group's data lives.
+    /// The key-to-slot mapping of each group.
     pub(crate) places: BTreeMap<GroupId, Arc<Places>>,
     pub(crate) active: Memtable,
-    /// Swapped together with `version`.
+    /// The memtable that a checkpoint is storing. It is cleared under the same lock that replaces `version`.
     pub(crate) frozen: Option<Arc<Frozen>>,
-    /// `None` once the store is closed.
+    /// The version of the runs that this worker reads, or `None` once the store is closed.
     pub(crate) version: Option<Arc<Version>>,
-    /// What scans step over.
+    /// The ranges of deleted keys that scans can skip.
     pub(crate) gaps: Gaps,
 }
 
@@ -101,45 +107,45 @@ impl std::fmt::Debug for WorkerMemtables {
     }
 }
 
-/// What the memtables know about a key.
+/// The result of looking up a key in the memtables.
 pub(crate) enum MemtableLookup {
-    /// The newest write.
+    /// The newest value of the key, or `None` if the key was deleted.
     Written(Option<Bytes>),
-    /// Nothing, so the stored runs decide.
+    /// The key is not in the memtables, so the caller must look it up in the runs.
     Unknown,
 }
 
-/// What a write did.
+/// The result of a write to the active memtable.
 pub(crate) struct WriteOutcome {
     pub(crate) slot: Slot,
-    /// How much the memtable grew.
+    /// The amount by which the memtable grew.
     pub(crate) grown: Size,
-    /// What the active memtable said before.
+    /// The key's state in the active memtable before the write.
     pub(crate) before: MemtableLookup,
 }
 
 impl WorkerMemtables {
-    /// Returns the stored rows below the memtables.
+    /// Returns the version of the runs that lies below the memtables.
     pub(crate) fn version(&self) -> &Arc<Version> {
         self.version
             .as_ref()
             .expect("the workers stop before the store is closed")
     }
 
-    /// Where a group's keys live.
+    /// Returns the key-to-slot mapping of `group`.
     pub(crate) fn places(&self, group: GroupId) -> &Arc<Places> {
         self.places
             .get(&group)
             .expect("a group is born before anything is applied to it")
     }
 
-    /// A group's keys live there from now on.
+    /// Sets the key-to-slot mapping of `group`, and records the change for the next checkpoint.
     pub(crate) fn place(&mut self, group: GroupId, places: Arc<Places>) {
         self.active.moved.insert(group, Arc::clone(&places));
         self.places.insert(group, places);
     }
 
-    /// Sets or removes a key.
+    /// Sets `key` to `value` in the active memtable, or deletes the key if `value` is `None`.
     pub(crate) fn write(&mut self, group: GroupId, key: &[u8], value: Option<Bytes>) -> WriteOutcome {
         let slot = self.places(group).slot_of(key);
         let slot = slot.expect("a group writes only keys that no split took away");
@@ -172,7 +178,7 @@ impl WorkerMemtables {
         WriteOutcome { slot, grown, before }
     }
 
-    /// Everything up to `applied` is reflected.
+    /// Records that the memtables reflect all entries of `group` up to and including `applied`.
     pub(crate) fn mark_applied(&mut self, group: GroupId, applied: EntryId) {
         assert!(
             self.places.contains_key(&group),
@@ -188,7 +194,7 @@ impl WorkerMemtables {
         progress.is_unmarked = false;
     }
 
-    /// Looks in the active memtable, then in the frozen one.
+    /// Looks up `key` in the active memtable, and then in the frozen one.
     pub(crate) fn find(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         match self.active.find(slot, key) {
             MemtableLookup::Unknown => self.find_frozen(slot, key),
@@ -196,13 +202,13 @@ impl WorkerMemtables {
         }
     }
 
-    /// Looks in the frozen memtable only.
+    /// Looks up `key` in the frozen memtable only.
     pub(crate) fn find_frozen(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         let frozen = self.frozen.as_ref();
         frozen.map_or(MemtableLookup::Unknown, |frozen| frozen.table.find(slot, key))
     }
 
-    /// The active memtable now belongs to the cut; writes go to a new one.
+    /// Freezes the active memtable for the checkpoint `cut`, and starts a new active memtable.
     pub(crate) fn freeze(&mut self, cut: CutId) {
         assert!(
             self.frozen.is_none(),
@@ -213,7 +219,8 @@ impl WorkerMemtables {
         self.frozen = Some(Arc::new(Frozen { cut, table }));
     }
 
-    /// A stop ends the cut under way: what is frozen goes back below what is active.
+    /// Merges the frozen memtable back into the active one, whose newer writes take precedence. Called when a
+    /// stop cancels the pending checkpoint.
     pub(crate) fn unfreeze(&mut self) {
         let Some(frozen) = self.frozen.take() else { return };
         let frozen = Arc::into_inner(frozen).expect("no checkpoint is running");
@@ -221,8 +228,9 @@ impl WorkerMemtables {
         self.active.absorb(newer);
     }
 
-    /// The group's state is replaced or gone: nothing applied to it so far counts. What is frozen stays, its slots are
-    /// dead and the checkpoint passes over them.
+    /// Discards the writes of `group` from the active memtable, because its state was replaced or removed.
+    ///
+    /// The frozen memtable is not changed. The group's slots in it are dead, so the checkpoint ignores them.
     pub(crate) fn drop_group(&mut self, group: GroupId) {
         let Some(places) = self.places.remove(&group) else {
             return;
@@ -248,7 +256,7 @@ impl Memtable {
         })
     }
 
-    /// Puts a newer table over this one.
+    /// Merges `newer` into this memtable. The writes in `newer` take precedence.
     fn absorb(&mut self, newer: Memtable) {
         for group in &newer.dropped {
             self.groups.remove(group);
