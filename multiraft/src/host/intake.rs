@@ -5,7 +5,7 @@
 
 use super::clock::HostClock;
 use super::homes::Homes;
-use super::running::Wakeup;
+use super::wakeup::Wakeup;
 use crate::event::{Control, Event};
 use crate::inbox::{Doorbell, Inbox, InboxLimits, InboxSender};
 use crate::neighbours::Neighbours;

@@ -22,6 +22,7 @@ mod raft;
 mod running;
 #[cfg(test)]
 mod tests;
+mod wakeup;
 
 pub use clock::HostClock;
 pub use homes::{Homes, worker_of};

@@ -7,33 +7,16 @@ use super::Observer;
 use super::clock::HostClock;
 use super::homes::Homes;
 use super::raft::Watches;
+use super::wakeup::Wakeup;
 use crate::event::{Control, Event};
-use crate::inbox::{Doorbell, Inbox, InboxSender};
+use crate::inbox::{Inbox, InboxSender};
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
 use crate::types::Instant;
 use crate::worker::{Clock, Turn, Worker};
-use std::sync::{Arc, OnceLock, mpsc};
-use std::thread::{self, Thread};
-use tokio::sync::Notify;
-
-/// Wakes a sleeping worker, by unparking its thread or notifying its task.
-#[derive(Default)]
-pub(super) struct Wakeup {
-    /// The worker's dedicated thread. It is not set if the worker runs as a task.
-    thread: OnceLock<Thread>,
-    task: Notify,
-}
-
-impl Doorbell for Wakeup {
-    fn ring(&self) {
-        match self.thread.get() {
-            Some(thread) => thread.unpark(),
-            None => self.task.notify_one(),
-        }
-    }
-}
+use std::sync::{Arc, mpsc};
+use std::thread;
 
 /// A worker together with its inbox, clock and observers.
 pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {

@@ -6,12 +6,12 @@ use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
 use super::links::Door;
 use super::metrics::Tallies;
+use super::options::Options;
 use super::roster::{Introduction, Roster};
 use super::shared::{Shared, Signals};
 use super::{Machine, Node, StartError};
 use crate::host::{Host, Intake, WorkerParts, worker_of};
 use crate::inbox::InboxLimits;
-use crate::limits::APPEND_BYTES_MAX;
 use crate::parts::{Caller, Network, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
 use crate::storage::RaftStorage;
@@ -20,60 +20,8 @@ use crate::worker::WorkerOptions;
 use std::hash::{BuildHasher, RandomState};
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-
-const WORKERS_MAX: usize = 256;
-
-/// The settings of a node. Start with `Options::default()` and set individual fields.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Options {
-    /// The number of worker threads. Each group runs on one of them. The default is 1.
-    pub workers: usize,
-    /// The time for which a request is retried before it times out. The default is 10 s.
-    pub timeout: Duration,
-    /// The Raft timeouts, leases and flow-control windows of every group. They must be equal on all nodes. By
-    /// default, 64 MiB of log are kept for a member that is down.
-    pub raft: raft_core::Options,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            workers: 1,
-            timeout: Duration::from_secs(10),
-            raft: raft_core::Options {
-                kept_bytes_max: 64 << 20,
-                ..raft_core::Options::default()
-            },
-        }
-    }
-}
-
-impl Options {
-    fn check(&self, node: NodeId) -> Result<(), StartError> {
-        let rules = [
-            (node.0 > 0, "the node ID must be at least 1".to_owned()),
-            (
-                (1..=WORKERS_MAX).contains(&self.workers),
-                format!("workers must be between 1 and {WORKERS_MAX}"),
-            ),
-            (!self.timeout.is_zero(), "timeout must not be zero".to_owned()),
-            (
-                self.raft.append_bytes_max <= APPEND_BYTES_MAX,
-                format!("append_bytes_max must be at most {APPEND_BYTES_MAX}"),
-            ),
-        ];
-        let broken = rules
-            .into_iter()
-            .filter(|(holds, _)| !holds)
-            .map(|(_, text)| text);
-        let faults: Vec<String> = broken.chain(self.raft.faults().map(str::to_owned)).collect();
-        faults.is_empty().then_some(()).ok_or(StartError::Options(faults))
-    }
-}
 
 /// A builder that configures and starts a [`Node`].
 pub struct Builder<S, N, M> {

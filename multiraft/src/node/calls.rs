@@ -5,7 +5,6 @@
 
 use super::Error;
 use super::codec::{decode, encode_plain};
-use super::members::Goal;
 use super::roster::Known;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::types::{GroupId, NodeId};
@@ -14,6 +13,16 @@ use raft_core::ReadPolicy;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+
+/// The desired role of a node in a membership change.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Goal {
+    /// Adds the node as a learner, unless it is already a member.
+    Member,
+    Voter,
+    Learner,
+    Gone,
+}
 
 /// The maximum size of a call's body in bytes, which leaves space for the header within the payload limit.
 pub(super) const BODY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 1024;

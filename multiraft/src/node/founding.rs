@@ -24,8 +24,7 @@ use crate::limits::MEMBERS_MAX;
 use crate::storage::Birth;
 use crate::types::{EntryId, GroupId, Membership, NodeId, ReplicaId};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -34,9 +33,6 @@ use tokio::time::Instant;
 const PROMISE_TIME: Duration = Duration::from_secs(10);
 /// The timeout for the promise of a node that is not a founder, if its response is optional.
 const BYSTANDER_TIME: Duration = Duration::from_millis(500);
-
-/// The promises that this node has given. Each maps a group to its list of founders and an expiry time.
-pub(super) type Promises = Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>;
 
 impl Shared {
     /// Bootstraps `group` with `founders` as its voters, retrying until `timeout`. Returns `false` without

@@ -5,7 +5,7 @@
 
 use super::Error;
 use super::adapter::MARK;
-use super::calls::{Attempt, Miss, Request};
+use super::calls::{Attempt, Goal, Miss, Request};
 use super::codec::{decode, encode_plain};
 use super::roster::Known;
 use super::routing::Pauses;
@@ -29,16 +29,6 @@ pub struct Members {
     pub voters: BTreeSet<NodeId>,
     /// The nodes that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-}
-
-/// The desired role of a node in a membership change.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Goal {
-    /// Adds the node as a learner, unless it is already a member.
-    Member,
-    Voter,
-    Learner,
-    Gone,
 }
 
 fn replica_on(membership: &Membership, node: NodeId) -> Option<ReplicaId> {

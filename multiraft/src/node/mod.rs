@@ -55,6 +55,7 @@ mod links;
 mod machine;
 mod members;
 mod metrics;
+mod options;
 mod raft;
 mod roster;
 mod routing;
@@ -64,11 +65,12 @@ mod tests;
 
 pub use crate::parts::Cause;
 pub use adapter::Adapter;
-pub use builder::{Builder, Options};
+pub use builder::Builder;
 pub use codec::{decode, encode};
 pub use error::{Error, StartError};
 pub use machine::{Context, Machine};
 pub use members::Members;
+pub use options::Options;
 pub use raft::Raft;
 
 use crate::counters::Counters;

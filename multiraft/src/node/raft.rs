@@ -1,9 +1,9 @@
 //! Defines [`Raft`], the typed handle to one group.
 
 use super::adapter::Adapter;
-use super::calls::{BODY_BYTES_MAX, Request};
+use super::calls::{BODY_BYTES_MAX, Goal, Request};
 use super::codec::decode;
-use super::members::{Goal, Members};
+use super::members::Members;
 use super::routing::Journey;
 use super::shared::{Shared, too_large};
 use super::{Error, Machine};

@@ -3,18 +3,21 @@
 use super::Error;
 use super::adapter::{Living, PeerList};
 use super::background::Background;
-use super::builder::Options;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
-use super::founding::Promises;
+use super::options::Options;
 use super::roster::Roster;
 use crate::host::{Failure, Intake, Rafts};
 use crate::parts::{CallFault, OpenNetwork};
 use crate::types::{GroupId, NodeId, Refusal};
 use bytes::Bytes;
 use raft_core::Status;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
+
+/// The promises that this node has given. Each maps a group to its list of founders and an expiry time.
+pub(super) type Promises = Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>;
 
 /// The shared state of a running node, which is independent of its state machine's type.
 pub(super) struct Shared {

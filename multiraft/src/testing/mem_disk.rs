@@ -3,8 +3,8 @@
 //! Writes become durable only when the disk is synced. The disk survives simulated crashes of its node, but
 //! unsynced writes are lost.
 
-use super::mem_rows::Label;
 use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::parts::Owner;
 use crate::room::Room;
 use crate::snapshot::{SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged};
 use crate::storage::{
@@ -17,6 +17,16 @@ use raft_core::Restored;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
+
+/// The metadata that a `MemDisk` stores for the node that owns it.
+#[derive(Clone, Default)]
+pub(super) struct Label {
+    /// The disk's owner and its random ID, which are set when it is first opened.
+    pub(super) made: Option<(Owner, [u8; 16])>,
+    pub(super) incarnation: u64,
+    pub(super) roster: Vec<u8>,
+    pub(super) is_open: bool,
+}
 
 /// Determines when a [`MemDisk`] makes queued batches durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,30 +4,15 @@
 //! running node if both sides admit each other. Cutting a path drops frames and calls, but does not close the
 //! link.
 
-use super::mem_network::{MemLink, MemNetwork};
+use super::mem_network::{Links, MemLink, MemNetwork, Running};
 use crate::bulk::{Bulk, BulkHandle, refuse_bulk};
 use crate::network::{Outgoing, RaftNetwork};
 use crate::parts::{Answer, Arrivals, CallFault, Caller, Cause, Network, OpenNetwork};
 use crate::types::NodeId;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The nodes that were started on a `MemNetwork`, and the links between them.
-#[derive(Default)]
-pub(super) struct Links {
-    /// All nodes that were ever started. The value is `None` for a node that has stopped.
-    nodes: BTreeMap<NodeId, Option<Running>>,
-    /// The links that are up. Each link is stored once per direction.
-    up: BTreeSet<(NodeId, NodeId)>,
-}
-
-#[derive(Clone)]
-struct Running {
-    caller: Caller,
-    arrivals: Arc<dyn Arrivals>,
-}
 
 impl Running {
     fn admits(&self, other: &Running) -> bool {

@@ -3,18 +3,33 @@
 //! Frames are passed directly to the callback of the receiving node, and each bulk stream runs on its own
 //! thread. Tests can cut links and interrupt bulk streams.
 
-use super::mem_links::Links;
 use crate::bulk::{
     BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, Bulk, BulkHandle, BulkOutcome, BulkReceiver, BulkSink,
     BulkSource, refuse_bulk,
 };
 use crate::network::{Outgoing, RaftNetwork};
+use crate::parts::{Arrivals, Caller};
 use crate::types::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+
+/// The nodes that were started on a `MemNetwork`, and the links between them.
+#[derive(Default)]
+pub(super) struct Links {
+    /// All nodes that were ever started. The value is `None` for a node that has stopped.
+    pub(super) nodes: BTreeMap<NodeId, Option<Running>>,
+    /// The links that are up. Each link is stored once per direction.
+    pub(super) up: BTreeSet<(NodeId, NodeId)>,
+}
+
+#[derive(Clone)]
+pub(super) struct Running {
+    pub(super) caller: Caller,
+    pub(super) arrivals: Arc<dyn Arrivals>,
+}
 
 /// A callback that receives a node's incoming frames with their senders. It must not block.
 pub type Receive = Arc<dyn Fn(NodeId, Bytes) + Send + Sync>;

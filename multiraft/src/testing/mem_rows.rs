@@ -13,16 +13,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The metadata that a `MemDisk` stores for the node that owns it.
-#[derive(Clone, Default)]
-pub(super) struct Label {
-    /// The disk's owner and its random ID, which are set when it is first opened.
-    made: Option<(Owner, [u8; 16])>,
-    incarnation: u64,
-    roster: Vec<u8>,
-    pub(super) is_open: bool,
-}
-
 impl Storage for MemDisk {
     type Log = MemStorage;
 
