@@ -39,7 +39,7 @@ fn only_panics_of_redb_are_taken_for_damage() {
         assert!(is_in_redb(file), "{file}");
     }
     for file in [
-        "store-redb/src/engine.rs",
+        "store-redb/src/engine/mod.rs",
         "/src/redb-tools/x.rs",
         "node/src/kv/apply.rs",
     ] {

@@ -120,6 +120,6 @@ fn links_of_the_runbooks_lead_somewhere() {
     }
     assert!(!leads_somewhere(
         "docs/operating/runbooks.md",
-        "operations.md#no-such-heading"
+        "nodes.md#no-such-heading"
     ));
 }
