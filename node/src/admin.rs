@@ -23,7 +23,7 @@ use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
 use crate::gateway::native::{Admin, Done, Ordered};
 use crate::meta::descriptor::RangeDescriptor;
-use crate::meta::{Command, Failed, Fleet, Member, NodeState, Placement, Refused};
+use crate::meta::{Command, Failed, Member, NodeList, NodeState, Placement, Refused};
 use crate::meta_client::{Ids, MetaClient};
 use crate::options::NodeOptions;
 use crate::range_ops::audit::Verdict;
@@ -42,7 +42,7 @@ use flotilla_client::protocol::{
     AuditRow, AuditVerdict, ClockRow, LoadRow, Malformed, NodeRow, RangeRow, Rejection, Response, RouteRow,
     Routes, SplitBy, SplitOrder, Status,
 };
-use history::Past;
+use history::History;
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ pub(crate) struct Overview {
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) meta: MetaClient,
     /// All nodes, as the meta group told last.
-    pub(crate) fleet: watch::Receiver<Fleet>,
+    pub(crate) node_list: watch::Receiver<NodeList>,
     /// What it wants moved, and by which rules.
     pub(crate) placement: watch::Receiver<Option<Placement>>,
     /// Ids for new groups and replicas, given to nobody else.
@@ -85,7 +85,7 @@ pub(crate) struct Overview {
     pub(crate) slow: Arc<SlowLog>,
     pub(crate) top: Arc<Top>,
     pub(crate) options: NodeOptions,
-    pub(crate) past: Mutex<Past>,
+    pub(crate) history: Mutex<History>,
     pub(crate) started: Instant,
     /// Where what takes a while is waited for.
     pub(crate) runtime: Handle,
@@ -112,7 +112,7 @@ impl Overview {
 
     /// Every node that has not left, with what it last said of itself if the meta group was heard.
     fn members(&self) -> Vec<Member> {
-        if let Some(news) = &self.fleet.borrow().news {
+        if let Some(news) = &self.node_list.borrow().news {
             let there = news.nodes.iter().filter(|node| node.state != NodeState::Left);
             return there.map(|node| node.member.clone()).collect();
         }
@@ -261,15 +261,15 @@ impl Admin for Overview {
         });
     }
 
-    fn picture(&self, client: Option<SocketAddr>, done: Done) {
+    fn cluster_state(&self, client: Option<SocketAddr>, done: Done) {
         let (gatherer, orders) = (self.gatherer.clone(), self.orders.clone());
         self.runtime.spawn(async move {
-            done(match gatherer.picture().await {
-                Ok(picture) => {
+            done(match gatherer.cluster_state().await {
+                Ok(cluster_state) => {
                     client
                         .into_iter()
-                        .for_each(|client| orders.remember(client, &picture));
-                    Response::Picture(picture.encode())
+                        .for_each(|client| orders.remember(client, &cluster_state));
+                    Response::Picture(cluster_state.encode())
                 }
                 Err(Failed::Refused(Refused::Undecodable)) => {
                     let why = "the meta group is led by a node of an older version: upgrade all nodes first";

@@ -4,9 +4,9 @@
 
 use crate::kv::clock_repair::Repairs;
 use crate::kv::pending::PendingWrites;
-use crate::kv::{self, Outlook, Span};
+use crate::kv::{self, RangeStats, Span};
 use crate::meta::descriptor::RangeDescriptor;
-use crate::pace::{Pace, WallClock, shown_ahead};
+use crate::range_clock::{RangeClock, WallClock, shown_ahead};
 use crate::range_ops::audit::Audit;
 use crate::range_ops::merge::steps::Frozen;
 use crate::range_ops::merge::{self, is_merge};
@@ -86,7 +86,7 @@ struct Local {
     range: RangeDescriptor,
     clock: Stamp,
     expiry: Arc<AtomicU64>,
-    pace: Arc<Mutex<Pace>>,
+    pace: Arc<Mutex<RangeClock>>,
     repairs: Repairs,
     is_repairing: Arc<AtomicBool>,
     load: Arc<Counted>,
@@ -116,7 +116,7 @@ struct Timed {
     next: Arc<AtomicU64>,
     /// Whether a repair of the group's clock is unfinished.
     is_repairing: Arc<AtomicBool>,
-    pace: Arc<Mutex<Pace>>,
+    pace: Arc<Mutex<RangeClock>>,
 }
 
 /// No key of the group has a deadline.
@@ -179,7 +179,7 @@ impl Expiries {
         let new = || Timed {
             next: Arc::new(AtomicU64::new(NEVER)),
             is_repairing: Arc::default(),
-            pace: Arc::new(Mutex::new(Pace::new(Stamp(0), Instant(0)))),
+            pace: Arc::new(Mutex::new(RangeClock::new(Stamp(0), Instant(0)))),
         };
         lock(&self.groups).entry(group).or_insert_with(new).clone()
     }
@@ -427,7 +427,7 @@ impl StateMachine for Machine {
         if let Some(barred) = barred {
             self.watch.audits.bar(group, barred);
         }
-        local.publish(kv::outlook(&rows));
+        local.publish(kv::range_stats(&rows));
         local.set_frozen(frozen);
         let is_alone = self.watch.view.settle(group, self.state.worker());
         assert!(is_alone, "{group} lives on two workers");
@@ -518,9 +518,9 @@ impl Local {
                 }
             });
         }
-        let outlook = applier.finish();
-        self.load.wrote(entries, commands + outlook.steps, bytes);
-        self.publish(outlook);
+        let range_stats = applier.finish();
+        self.load.wrote(entries, commands + range_stats.steps, bytes);
+        self.publish(range_stats);
         if let Some(members) = members {
             splits::save_roles(&mut rows, members);
             self.range.replicas = members.nodes.clone();
@@ -529,7 +529,7 @@ impl Local {
     }
 
     /// The time, by the last of these entries that tells it.
-    fn heard(&self, entries: &[Entry], now: Instant) -> Pace {
+    fn heard(&self, entries: &[Entry], now: Instant) -> RangeClock {
         let stamp = entries.iter().rev().find_map(|entry| match entry.payload {
             Payload::Command(stamp, _) | Payload::Noop(stamp) => (stamp.0 > 0).then_some(stamp),
             Payload::Membership(_) => None,
@@ -541,14 +541,14 @@ impl Local {
         *pace
     }
 
-    fn publish(&mut self, outlook: Outlook) {
+    fn publish(&mut self, range_stats: RangeStats) {
         let next = match self.repairs.is_unfinished() {
             true => 0, // due at once, so that the leader proposes the next step
-            false => outlook.next_expiry.unwrap_or(NEVER),
+            false => range_stats.next_expiry.unwrap_or(NEVER),
         };
         self.expiry.store(next, Ordering::Relaxed);
-        self.load.weighs(outlook.bytes);
-        self.row_bytes = outlook.row_bytes;
+        self.load.weighs(range_stats.bytes);
+        self.row_bytes = range_stats.row_bytes;
     }
 }
 

@@ -7,7 +7,7 @@
 
 pub(crate) mod directory;
 
-use crate::placement::orders::{self, OrderError};
+use crate::placement::orders::{self, AdminError};
 use std::fmt;
 use std::io::{self, ErrorKind};
 
@@ -130,8 +130,8 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-impl From<OrderError> for Failure {
-    fn from(OrderError { kind, message, hint }: OrderError) -> Failure {
+impl From<AdminError> for Failure {
+    fn from(AdminError { kind, message, hint }: AdminError) -> Failure {
         let code = match kind {
             orders::ErrorKind::Failed => Code::Failed,
             orders::ErrorKind::Usage => Code::Usage,

@@ -6,7 +6,7 @@ use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::record::Record;
 use crate::kv::{
     Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure,
-    KeyCommand, Lifetime, Look, Mark, Operation, Query, Scan, Slice, Span, Step, StringCommand, Watched,
+    KeyCommand, Lifetime, Mark, MultiGet, Operation, Query, Scan, Slice, Span, Step, StringCommand, Watched,
     evaluate,
 };
 use crate::meta::descriptor::RangeDescriptor;
@@ -88,8 +88,8 @@ pub fn query(data: &[u8]) -> bool {
         assert_eq!(Expiring::decode(&expiring.encode()), Ok(expiring));
         return true;
     }
-    if let Ok(look) = Look::decode(data) {
-        assert_eq!(Look::decode(&look.encode()), Ok(look));
+    if let Ok(look) = MultiGet::decode(data) {
+        assert_eq!(MultiGet::decode(&look.encode()), Ok(look));
         return true;
     }
     let Ok(query) = Query::decode(data) else {
@@ -349,7 +349,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
     ];
     let keys = vec![Slice(b"key"), Slice(b"soon")];
     let looks = [true, false].map(|values| {
-        Look {
+        MultiGet {
             keys: keys.clone(),
             values,
         }

@@ -11,7 +11,7 @@ pub mod fuzzing;
 pub mod gateway;
 pub mod meta_client;
 pub mod options;
-pub mod pace;
+pub mod range_clock;
 pub mod range_ops;
 pub mod ranges;
 mod rejection;

@@ -8,7 +8,7 @@ pub use ids::Ids;
 
 use crate::kv::feature_level::FENCING_LEVEL;
 use crate::meta::Failed;
-use crate::meta::answer::{Answer, Fleet, KnownRange, Overview, Placement, Refused};
+use crate::meta::answer::{Answer, KnownRange, NodeList, Overview, Placement, Refused};
 use crate::meta::command::{Command, Reported};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::limits::PAGE_ROWS_MAX;
@@ -62,9 +62,9 @@ impl MetaClient {
     }
 
     /// The nodes and the meta group's own replicas; without them if this version is the newest.
-    pub async fn fleet(&self, known_version: u64) -> Result<Fleet, Failed> {
-        match self.read(&Query::Fleet { known_version }).await? {
-            Answer::Fleet(fleet) => Ok(fleet),
+    pub async fn node_list(&self, known_version: u64) -> Result<NodeList, Failed> {
+        match self.read(&Query::NodeList { known_version }).await? {
+            Answer::NodeList(node_list) => Ok(node_list),
             other => Err(unexpected(other)),
         }
     }
@@ -242,7 +242,7 @@ impl MetaClient {
     }
 
     async fn write(&self, command: &Command) -> Result<Answer, Failed> {
-        if command.rules() > 0 && !self.service.allows(command.rules()) {
+        if command.feature_level() > 0 && !self.service.allows(command.feature_level()) {
             return Err(Failed::Outdated);
         }
         self.ask(Kind::Write, command.encode()).await

@@ -14,16 +14,16 @@
 //! (Replicas of this node tell its routes before their answers leave.) With that, the request is sent on, at once or, when there
 //! was nothing new in it, after a wait. Callers never see it.
 
+mod chunked;
+mod deadline_timer;
 mod divide;
 mod fence;
 mod forward;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-mod keeper;
 pub mod limits;
 mod open;
 mod overdue;
-mod parcels;
 mod reach;
 mod relay;
 mod timing;
@@ -40,14 +40,14 @@ use crate::telemetry::metrics::{Api, Code, Metrics, Op};
 use crate::telemetry::stages::WriteTrace;
 use crate::view::{Routes, View};
 use bytes::Bytes;
+use chunked::{Arriving, ChunkedResponses};
+use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
 use forward::Arrived;
-use keeper::Keeper;
-use limits::{BACKOFF_MAX, BACKOFF_MIN, DEPOSED_PATIENCE, FORWARDED_BYTES_MAX, MOVES_AT_ONCE_MAX};
+use limits::{BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, MOVES_AT_ONCE_MAX};
 use multiraft::{AnswerSink, Event, GroupId, NodeId, Outcome, ReadPolicy, Refusal, Term, Ticket};
 use open::{Attempt, Open, Place, Table};
 use overdue::Overdue;
-use parcels::{Arriving, Parcels};
 use reach::{Path, Reach};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::JoinHandle;
@@ -65,7 +65,7 @@ pub type WorkerOf = Arc<dyn Fn(GroupId) -> usize + Send + Sync>;
 pub type Now = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 /// Whether all nodes have these rules.
-pub type Rules = Arc<dyn Fn(u16) -> bool + Send + Sync>;
+pub type LevelCheck = Arc<dyn Fn(u16) -> bool + Send + Sync>;
 
 /// What `Requests` is wired to.
 pub struct Wiring {
@@ -95,7 +95,7 @@ pub struct Wiring {
 #[derive(Clone)]
 pub struct Requests {
     shared: Arc<Shared>,
-    keeper: Arc<Mutex<Option<JoinHandle<()>>>>,
+    deadline_timer: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
 struct Shared {
@@ -105,7 +105,7 @@ struct Shared {
     table: Table,
     view: View,
     call: Call,
-    keeper: Keeper,
+    deadline_timer: DeadlineTimer,
     push: Push,
     metrics: Arc<Metrics>,
     slow: Arc<SlowLog>,
@@ -113,13 +113,13 @@ struct Shared {
     worker_of: WorkerOf,
     now: Now,
     /// Long answers to other nodes.
-    parcels: Parcels,
+    chunked: ChunkedResponses,
     issuer: Issuer,
     checker: Checker,
     reach: Mutex<Reach>,
     overdue: Mutex<Overdue>,
     /// Unset: the first ones.
-    rules: OnceLock<Rules>,
+    rules: OnceLock<LevelCheck>,
 }
 
 impl Requests {
@@ -127,11 +127,11 @@ impl Requests {
     pub fn start(wiring: Wiring) -> Requests {
         let requests = Requests::unattended(wiring);
         let keeps = requests.shared.clone();
-        let keeper = std::thread::Builder::new()
+        let deadline_timer = std::thread::Builder::new()
             .name(format!("requests-{}", keeps.node.0))
-            .spawn(move || keeper::run(&keeps))
+            .spawn(move || deadline_timer::run(&keeps))
             .expect("the system can start a thread");
-        *requests.keeper() = Some(keeper);
+        *requests.deadline_timer() = Some(deadline_timer);
         requests
     }
 
@@ -143,14 +143,14 @@ impl Requests {
             table: Table::default(),
             view: wiring.view,
             call: wiring.call,
-            keeper: Keeper::default(),
+            deadline_timer: DeadlineTimer::default(),
             push: wiring.push,
             metrics: wiring.metrics,
             slow: wiring.slow,
             traces: wiring.traces,
             worker_of: wiring.worker_of,
             now: wiring.now,
-            parcels: Parcels::default(),
+            chunked: ChunkedResponses::default(),
             issuer: Issuer::new(wiring.node, wiring.incarnation),
             checker: Checker::default(),
             reach: Mutex::new(Reach::new(wiring.node)),
@@ -163,23 +163,26 @@ impl Requests {
                 shared.recall(group, leader);
             }
         });
-        let keeper = Arc::default();
-        Requests { shared, keeper }
+        let deadline_timer = Arc::default();
+        Requests {
+            shared,
+            deadline_timer,
+        }
     }
 
     /// Sends again what has waited long enough, and gives up what is late. False: nothing is open.
     pub fn attend(&self) -> bool {
-        keeper::attend(&self.shared)
+        deadline_timer::attend(&self.shared)
     }
 
     /// The service as seen through one door.
-    pub fn door(&self, api: Api) -> Arc<dyn Service> {
+    pub fn service(&self, api: Api) -> Arc<dyn Service> {
         let shared = self.shared.clone();
-        Arc::new(Door { shared, api })
+        Arc::new(ServiceHandle { shared, api })
     }
 
     /// From now on commands of newer rules may be sent, if this says so (see `Service::allows`).
-    pub fn heed(&self, rules: Rules) {
+    pub fn set_level_check(&self, rules: LevelCheck) {
         assert!(self.shared.rules.set(rules).is_ok(), "set once");
     }
 
@@ -193,7 +196,7 @@ impl Requests {
             return self.shared.relay(relayed, reply);
         }
         if let Some((number, start)) = wire::decode_more(&request) {
-            let piece = self.shared.parcels.piece(number, start, (self.shared.now)());
+            let piece = self.shared.chunked.piece(number, start, (self.shared.now)());
             let piece = piece.map(|piece| wire::encode_outcome(&Outcome::Answered(piece)));
             return reply(piece.unwrap_or_default());
         }
@@ -207,10 +210,10 @@ impl Requests {
 
     /// Answers everything open and ends the timekeeper. Call it after the gateways stopped.
     pub fn stop(&self) {
-        self.shared.keeper.stop();
-        let keeper = self.keeper().take();
-        if let Some(keeper) = keeper {
-            keeper.join().expect("the timekeeper does not panic");
+        self.shared.deadline_timer.stop();
+        let deadline_timer = self.deadline_timer().take();
+        if let Some(deadline_timer) = deadline_timer {
+            deadline_timer.join().expect("the timekeeper does not panic");
         }
         for open in self.shared.table.take_all() {
             self.shared.give_up(open, Refusal::Stopping);
@@ -222,18 +225,18 @@ impl Requests {
         self.shared.metrics.requests.inflight.get()
     }
 
-    fn keeper(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        self.keeper.lock().unwrap_or_else(PoisonError::into_inner)
+    fn deadline_timer(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
+        self.deadline_timer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The service, knowing by which door requests come in.
-struct Door {
+struct ServiceHandle {
     shared: Arc<Shared>,
     api: Api,
 }
 
-impl Service for Door {
+impl Service for ServiceHandle {
     fn submit(&self, request: Request, ticket: Ticket) {
         self.submit_for(Source::default(), request, ticket);
     }
@@ -340,7 +343,7 @@ impl Shared {
     fn begin(&self, open: Open) {
         self.metrics.requests.inflight.inc();
         self.dispatch(open);
-        self.keeper.opened();
+        self.deadline_timer.opened();
     }
 
     /// Hands the request to whoever leads its group, as far as is known.
@@ -488,8 +491,8 @@ impl Shared {
 
     /// Keeps a long answer for the node that asked; None: too many wait.
     fn post(&self, answer: &Bytes) -> Option<Beginning> {
-        let begun = self.parcels.post(answer, (self.now)())?;
-        self.keeper.opened();
+        let begun = self.chunked.post(answer, (self.now)())?;
+        self.deadline_timer.opened();
         Some(begun)
     }
 
@@ -574,7 +577,7 @@ impl Shared {
             return self.refuse(open, refusal);
         }
         match self.table.insert(open) {
-            Ok(number) => self.keeper.again(when, number),
+            Ok(number) => self.deadline_timer.again(when, number),
             Err(open) => self.refuse(*open, refusal),
         }
     }
@@ -582,7 +585,7 @@ impl Shared {
     /// A group has this leader: reads that another node was asked for go there. That one may be dead, and its link not lost yet. Writes
     /// cannot, for it may have taken them: they are unknown if it does not answer soon.
     fn recall(&self, group: GroupId, leader: NodeId) {
-        for open in self.table.recall(group, leader, (self.now)() + DEPOSED_PATIENCE) {
+        for open in self.table.recall(group, leader, (self.now)() + DEPOSED_TIMEOUT) {
             self.dispatch_again(open);
         }
     }
@@ -602,7 +605,7 @@ impl Shared {
         for open in expired {
             self.give_up(open, Refusal::NotLeader(None));
         }
-        left + self.parcels.sweep(now)
+        left + self.chunked.sweep(now)
     }
 
     /// Ends an open request without an answer: a write that somebody may still apply is `Unknown`.

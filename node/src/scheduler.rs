@@ -8,8 +8,8 @@ pub(crate) mod gather;
 
 use crate::meta::{Answer, Command, Failed};
 use crate::meta_client::MetaClient;
-use crate::placement::picture::Rest;
-use crate::placement::planner::{Begun, MetaGroup, Planner};
+use crate::placement::cluster_state::Rest;
+use crate::placement::planner::{MetaGroup, Planner, PlannerMemory};
 use crate::time::{every, wall_clock};
 use crate::view::View;
 use gather::Gatherer;
@@ -36,7 +36,7 @@ impl Scheduler {
     /// Runs until it is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = every(INTERVAL);
-        let (mut begun, mut told) = (Begun::default(), String::new());
+        let (mut begun, mut told) = (PlannerMemory::default(), String::new());
         let mut leads_since = None;
         let planner = Planner {
             client: self.client.clone(),
@@ -51,14 +51,17 @@ impl Scheduler {
                 leads_since = None;
                 continue;
             }
-            match self.gatherer.picture().await {
-                Ok(mut picture) => {
+            match self.gatherer.cluster_state().await {
+                Ok(mut cluster_state) => {
                     if leads_since.get_or_insert_with(Instant::now).elapsed() < MEASURING {
-                        let used = picture.ranges.values_mut().filter(|range| range.requests > 0);
+                        let used = cluster_state
+                            .ranges
+                            .values_mut()
+                            .filter(|range| range.requests > 0);
                         used.for_each(|range| range.rest = Rest::FromBalancing);
                     }
-                    if picture.hold != told {
-                        told.clone_from(&picture.hold);
+                    if cluster_state.hold != told {
+                        told.clone_from(&cluster_state.hold);
                         match &told[..] {
                             "" => {
                                 tracing::info!(target: LOG_TARGET, "replicas are moved again where that is needed")
@@ -67,7 +70,7 @@ impl Scheduler {
                         }
                     }
                     let now = (Instant::now(), wall_clock());
-                    if let Err(why) = planner.go_on(picture, &mut begun, now).await {
+                    if let Err(why) = planner.go_on(cluster_state, &mut begun, now).await {
                         tracing::debug!(target: LOG_TARGET, %why, "replicas are moved later");
                     }
                 }

@@ -34,7 +34,7 @@ use multiraft::NodeId;
 use node::Node;
 use plan::Plan;
 use ports::Listeners;
-use signals::{Signals, Wish};
+use signals::{ProcessEvent, Signals};
 use std::fs::{DirBuilder, File};
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 use std::io::{self, IsTerminal};
@@ -68,13 +68,13 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     tracing::info!(
         node = id.0, quic = %listen.quic, http = %listen.http, resp = %listen.resp, "started"
     );
-    node.heed_joins(joins, signals.teller());
+    node.check_joins(joins, signals.teller());
     node.watch_port(signals.teller());
     let ended = loop {
         match signals.next() {
-            Wish::Reload => node.reload_certificates(credentials(&certs, id)),
-            Wish::Stop => break Ok(()),
-            Wish::GiveUp(why) => break Err(why),
+            ProcessEvent::Reload => node.reload_certificates(credentials(&certs, id)),
+            ProcessEvent::Stop => break Ok(()),
+            ProcessEvent::GiveUp(why) => break Err(why),
         }
     };
     tracing::info!(node = id.0, "stopping; a second signal ends the process at once");
@@ -144,8 +144,8 @@ fn start_logging(options: &LogOptions) -> Result<(), Failure> {
                 .for_each(|()| log::keep_level(&options.level, handle.clone()));
         }
     }
-    let strangers = environment::strangers(std::env::vars_os());
-    strangers.iter().for_each(|why| tracing::warn!("{why}"));
+    let unknown_nodes = environment::unknown_variables(std::env::vars_os());
+    unknown_nodes.iter().for_each(|why| tracing::warn!("{why}"));
     Ok(())
 }
 

@@ -81,7 +81,7 @@ impl Files {
 
 /// What can be wrong with certificates, and what to do about it.
 #[derive(Debug, Error)]
-pub enum TrustError {
+pub enum TlsError {
     /// A file that must be there is not.
     #[error("{path} is missing; make it with `{remedy}` or point to the right directory")]
     Missing {
@@ -213,14 +213,14 @@ pub enum TrustError {
 }
 
 /// Makes a CA with a new cluster id: `ca.crt` and `ca.key` in `directory`, which is created if need be.
-pub fn create_ca(directory: &Path) -> Result<ClusterId, TrustError> {
+pub fn create_ca(directory: &Path) -> Result<ClusterId, TlsError> {
     let cluster = mint_cluster_id()?;
     create_ca_of(directory, cluster)?;
     Ok(cluster)
 }
 
 /// Makes one more CA for a cluster that exists, to take the place of the old one.
-pub fn create_ca_of(directory: &Path, cluster: ClusterId) -> Result<(), TrustError> {
+pub fn create_ca_of(directory: &Path, cluster: ClusterId) -> Result<(), TlsError> {
     let files = Files::of_ca(directory);
     refuse_existing(&files)?;
     let key = new_key()?;
@@ -234,9 +234,9 @@ pub fn create_node(
     id: NodeId,
     hosts: &[String],
     lifetime: Duration,
-) -> Result<Files, TrustError> {
+) -> Result<Files, TlsError> {
     if id.0 == 0 {
-        return Err(TrustError::BadNodeId);
+        return Err(TlsError::BadNodeId);
     }
     hosts.iter().try_for_each(|host| check_host(host))?;
     let mut names = vec![node_name(id), ANY_NODE.to_owned()];
@@ -259,7 +259,7 @@ pub fn create_node(
 }
 
 /// Makes `client.crt` and `client.key` for the client `name`.
-pub fn create_client(directory: &Path, name: &str, lifetime: Duration) -> Result<Files, TrustError> {
+pub fn create_client(directory: &Path, name: &str, lifetime: Duration) -> Result<Files, TlsError> {
     check_client_name(name)?;
     let files = Files::of_client(directory);
     let usages = [ExtendedKeyUsagePurpose::ClientAuth];
@@ -276,7 +276,7 @@ pub fn create_client(directory: &Path, name: &str, lifetime: Duration) -> Result
 }
 
 /// Loads what node `id` needs from `directory`: `ca.crt` and its own pair.
-pub fn load_node(directory: &Path, id: NodeId) -> Result<Credentials, TrustError> {
+pub fn load_node(directory: &Path, id: NodeId) -> Result<Credentials, TlsError> {
     load_node_files(
         &Files::of_ca(directory).certificate,
         &Files::of_node(directory, id),
@@ -285,10 +285,10 @@ pub fn load_node(directory: &Path, id: NodeId) -> Result<Credentials, TrustError
 }
 
 /// Loads what node `id` needs from files given one by one.
-pub fn load_node_files(ca: &Path, files: &Files, id: NodeId) -> Result<Credentials, TrustError> {
+pub fn load_node_files(ca: &Path, files: &Files, id: NodeId) -> Result<Credentials, TlsError> {
     let credentials = load(ca, files, "flotilla cert node")?;
     if credentials.name != CertifiedName::Node(id) {
-        return Err(TrustError::WrongName {
+        return Err(TlsError::WrongName {
             path: files.certificate.clone(),
             found: credentials.name,
             wanted: node_name(id),
@@ -299,7 +299,7 @@ pub fn load_node_files(ca: &Path, files: &Files, id: NodeId) -> Result<Credentia
 }
 
 /// Loads what a client needs from `directory`: `ca.crt`, `client.crt` and `client.key`.
-pub fn load_client(directory: &Path) -> Result<Credentials, TrustError> {
+pub fn load_client(directory: &Path) -> Result<Credentials, TlsError> {
     load(
         &Files::of_ca(directory).certificate,
         &Files::of_client(directory),
@@ -309,7 +309,7 @@ pub fn load_client(directory: &Path) -> Result<Credentials, TrustError> {
 
 /// Loads the trusted CA certificates and a pair issued by one of them, and checks that they belong together and are
 /// valid now.
-pub fn load(ca: &Path, files: &Files, remedy: &'static str) -> Result<Credentials, TrustError> {
+pub fn load(ca: &Path, files: &Files, remedy: &'static str) -> Result<Credentials, TlsError> {
     let roots = read_certificates(ca, "flotilla cert ca")?;
     let cluster = cluster_of_all(&roots, ca)?;
     let chain = read_certificates(&files.certificate, remedy)?;
@@ -327,12 +327,12 @@ pub fn load(ca: &Path, files: &Files, remedy: &'static str) -> Result<Credential
 }
 
 /// The cluster that every one of these CAs stands for.
-fn cluster_of_all(roots: &[CertificateDer<'static>], path: &Path) -> Result<ClusterId, TrustError> {
+fn cluster_of_all(roots: &[CertificateDer<'static>], path: &Path) -> Result<ClusterId, TlsError> {
     let clusters = roots.iter().map(|root| cluster_of(root).map_err(names(path)));
     let clusters: Vec<ClusterId> = clusters.collect::<Result<_, _>>()?;
     match clusters.iter().find(|cluster| **cluster != clusters[0]) {
         None => Ok(clusters[0]),
-        Some(&other) => Err(TrustError::MixedClusters {
+        Some(&other) => Err(TlsError::MixedClusters {
             path: path.to_owned(),
             first: clusters[0],
             other,
@@ -341,7 +341,7 @@ fn cluster_of_all(roots: &[CertificateDer<'static>], path: &Path) -> Result<Clus
 }
 
 /// The cluster id that `ca.crt` in `directory` carries.
-pub fn cluster_id(directory: &Path) -> Result<ClusterId, TrustError> {
+pub fn cluster_id(directory: &Path) -> Result<ClusterId, TlsError> {
     let path = Files::of_ca(directory).certificate;
     cluster_of(&read_certificates(&path, "flotilla cert ca")?[0]).map_err(names(&path))
 }
@@ -353,7 +353,7 @@ struct Leaf<'a> {
 }
 
 /// Signs a leaf with the directory's CA and writes it, after checking it as its users will.
-fn issue(directory: &Path, files: &Files, leaf: &Leaf<'_>) -> Result<(), TrustError> {
+fn issue(directory: &Path, files: &Files, leaf: &Leaf<'_>) -> Result<(), TlsError> {
     refuse_existing(files)?;
     let ca_files = Files::of_ca(directory);
     let ca = read_certificates(&ca_files.certificate, "flotilla cert ca")?.swap_remove(0);
@@ -373,7 +373,7 @@ fn sign(
     ca_files: &Files,
     ca: &CertificateDer<'static>,
     leaf: &Leaf<'_>,
-) -> Result<(Certificate, KeyPair), TrustError> {
+) -> Result<(Certificate, KeyPair), TlsError> {
     let cluster = cluster_of(ca).map_err(names(&ca_files.certificate))?;
     let ca_key = read_key(&ca_files.key, "flotilla cert ca")?;
     check_key(std::slice::from_ref(ca), &ca_key, ca_files)?;
@@ -383,7 +383,7 @@ fn sign(
     Ok((certificate, key))
 }
 
-fn ca_params(cluster: ClusterId) -> Result<CertificateParams, TrustError> {
+fn ca_params(cluster: ClusterId) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(vec![format!("{CLUSTER_PREFIX}{cluster}")]).map_err(crypto)?;
     params.distinguished_name = subject(&format!("flotilla-ca {cluster}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -392,7 +392,7 @@ fn ca_params(cluster: ClusterId) -> Result<CertificateParams, TrustError> {
     Ok(params)
 }
 
-fn leaf_params(leaf: &Leaf<'_>) -> Result<CertificateParams, TrustError> {
+fn leaf_params(leaf: &Leaf<'_>) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(leaf.names.clone()).map_err(crypto)?;
     params.distinguished_name = subject(&leaf.names[0]);
     params.use_authority_key_identifier_extension = true;
@@ -414,34 +414,34 @@ fn subject(name: &str) -> DistinguishedName {
 }
 
 /// A host must not be a name that stands for an identity, or a certificate would be two things at once.
-fn check_host(host: &str) -> Result<(), TrustError> {
+fn check_host(host: &str) -> Result<(), TlsError> {
     let reserved = [NODE_PREFIX, CLIENT_PREFIX, CLUSTER_PREFIX]
         .iter()
         .any(|p| host.starts_with(p));
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-.:_".contains(&b);
     if host.is_empty() || host.len() > 253 || reserved || !host.bytes().all(plain) {
-        return Err(TrustError::BadHost(host.to_owned()));
+        return Err(TlsError::BadHost(host.to_owned()));
     }
     Ok(())
 }
 
-fn check_client_name(name: &str) -> Result<(), TrustError> {
+fn check_client_name(name: &str) -> Result<(), TlsError> {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let edges = !name.starts_with('-') && !name.ends_with('-');
     if name.is_empty() || name.len() > CLIENT_NAME_MAX || !edges || !name.bytes().all(plain) {
-        return Err(TrustError::BadClientName(name.to_owned()));
+        return Err(TlsError::BadClientName(name.to_owned()));
     }
     Ok(())
 }
 
-fn mint_cluster_id() -> Result<ClusterId, TrustError> {
+fn mint_cluster_id() -> Result<ClusterId, TlsError> {
     let mut id = [0; 16];
     let random = provider().secure_random.fill(&mut id);
-    random.map_err(|_| TrustError::Crypto("the system gave no random bytes".to_owned()))?;
+    random.map_err(|_| TlsError::Crypto("the system gave no random bytes".to_owned()))?;
     Ok(ClusterId(id))
 }
 
-fn new_key() -> Result<KeyPair, TrustError> {
+fn new_key() -> Result<KeyPair, TlsError> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(crypto)
 }
 
@@ -449,20 +449,20 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-fn read_certificates(path: &Path, remedy: &'static str) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+fn read_certificates(path: &Path, remedy: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     pem::certificates(&read(path, remedy)?).map_err(|error| not_pem(path, "certificate", &error))
 }
 
-fn read_key(path: &Path, remedy: &'static str) -> Result<PrivateKeyDer<'static>, TrustError> {
+fn read_key(path: &Path, remedy: &'static str) -> Result<PrivateKeyDer<'static>, TlsError> {
     let text = read(path, remedy)?;
     warn_if_readable_by_others(path);
     pem::private_key(&text).map_err(|error| not_pem(path, "private key", &error))
 }
 
-fn not_pem(path: &Path, expected: &'static str, error: &PemError) -> TrustError {
+fn not_pem(path: &Path, expected: &'static str, error: &PemError) -> TlsError {
     match error {
-        PemError::Encrypted => TrustError::EncryptedKey(path.to_owned()),
-        _ => TrustError::NotPem {
+        PemError::Encrypted => TlsError::EncryptedKey(path.to_owned()),
+        _ => TlsError::NotPem {
             path: path.to_owned(),
             expected,
             why: error.to_string(),
@@ -470,13 +470,13 @@ fn not_pem(path: &Path, expected: &'static str, error: &PemError) -> TrustError 
     }
 }
 
-fn read(path: &Path, remedy: &'static str) -> Result<Vec<u8>, TrustError> {
+fn read(path: &Path, remedy: &'static str) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|source| match source.kind() {
-        io::ErrorKind::NotFound => TrustError::Missing {
+        io::ErrorKind::NotFound => TlsError::Missing {
             path: path.to_owned(),
             remedy,
         },
-        _ => TrustError::Io {
+        _ => TlsError::Io {
             path: path.to_owned(),
             source,
         },
@@ -497,14 +497,14 @@ fn check_key(
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'static>,
     files: &Files,
-) -> Result<(), TrustError> {
+) -> Result<(), TlsError> {
     match pem::check_key(chain, key) {
         Ok(()) => Ok(()),
         Err(rustls::Error::InconsistentKeys(_)) => {
             let Files { certificate, key } = files.clone();
-            Err(TrustError::KeyMismatch { key, certificate })
+            Err(TlsError::KeyMismatch { key, certificate })
         }
-        Err(e) => Err(TrustError::BadKey {
+        Err(e) => Err(TlsError::BadKey {
             path: files.key.clone(),
             why: e.to_string(),
         }),
@@ -517,13 +517,13 @@ fn check_issued(
     trusted: &[CertificateDer<'static>],
     chain: &[CertificateDer<'static>],
     path: &Path,
-) -> Result<(), TrustError> {
+) -> Result<(), TlsError> {
     let outcome = pem::check_issued(chain, roots(ca_path, trusted)?);
     explain(outcome, ca_path, path, ("client", "clientAuth"))
 }
 
 /// Checks a node's certificate as whoever dials the node will.
-fn check_serving(ca_path: &Path, credentials: &Credentials, path: &Path) -> Result<(), TrustError> {
+fn check_serving(ca_path: &Path, credentials: &Credentials, path: &Path) -> Result<(), TlsError> {
     let roots = roots(ca_path, &credentials.roots)?;
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
     let verifier = verifier.map_err(|e| unacceptable(ca_path, e.to_string()))?;
@@ -541,14 +541,14 @@ fn check_serving(ca_path: &Path, credentials: &Credentials, path: &Path) -> Resu
     Ok(())
 }
 
-fn unacceptable(path: &Path, why: String) -> TrustError {
-    TrustError::Unacceptable {
+fn unacceptable(path: &Path, why: String) -> TlsError {
+    TlsError::Unacceptable {
         path: path.to_owned(),
         why,
     }
 }
 
-fn roots(ca_path: &Path, trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TrustError> {
+fn roots(ca_path: &Path, trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for root in trusted {
         let added = roots.add(root.clone());
@@ -563,25 +563,25 @@ fn explain(
     ca_path: &Path,
     path: &Path,
     (role, usage): (&'static str, &'static str),
-) -> Result<(), TrustError> {
+) -> Result<(), TlsError> {
     use CertificateError as E;
     match outcome {
         Ok(()) => Ok(()),
         Err(rustls::Error::InvalidCertificate(E::InvalidPurpose | E::InvalidPurposeContext { .. })) => {
-            Err(TrustError::Usage {
+            Err(TlsError::Usage {
                 path: path.to_owned(),
                 role,
                 usage,
             })
         }
         Err(rustls::Error::InvalidCertificate(E::Expired | E::ExpiredContext { .. })) => {
-            Err(TrustError::Expired(path.to_owned()))
+            Err(TlsError::Expired(path.to_owned()))
         }
         Err(rustls::Error::InvalidCertificate(E::NotValidYet | E::NotValidYetContext { .. })) => {
-            Err(TrustError::NotYetValid(path.to_owned()))
+            Err(TlsError::NotYetValid(path.to_owned()))
         }
         Err(rustls::Error::InvalidCertificate(E::UnknownIssuer | E::BadSignature)) => {
-            Err(TrustError::WrongCa {
+            Err(TlsError::WrongCa {
                 certificate: path.to_owned(),
                 ca: ca_path.to_owned(),
             })
@@ -590,18 +590,18 @@ fn explain(
     }
 }
 
-fn refuse_existing(files: &Files) -> Result<(), TrustError> {
+fn refuse_existing(files: &Files) -> Result<(), TlsError> {
     for path in [&files.certificate, &files.key] {
         if path.symlink_metadata().is_ok() {
-            return Err(TrustError::Exists(path.clone()));
+            return Err(TlsError::Exists(path.clone()));
         }
     }
     Ok(())
 }
 
 /// The certificate comes last: where it exists, its key does.
-fn write_pair(directory: &Path, files: &Files, certificate: &str, key: &KeyPair) -> Result<(), TrustError> {
-    let failed = |source| TrustError::Io {
+fn write_pair(directory: &Path, files: &Files, certificate: &str, key: &KeyPair) -> Result<(), TlsError> {
+    let failed = |source| TlsError::Io {
         path: directory.to_owned(),
         source,
     };
@@ -610,7 +610,7 @@ fn write_pair(directory: &Path, files: &Files, certificate: &str, key: &KeyPair)
     write_new(&files.certificate, certificate, 0o644)
 }
 
-fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), TrustError> {
+fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
     let written = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -618,21 +618,21 @@ fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), TrustError> {
         .open(path);
     let written = written.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
     written.map_err(|source| match source.kind() {
-        io::ErrorKind::AlreadyExists => TrustError::Exists(path.to_owned()),
-        _ => TrustError::Io {
+        io::ErrorKind::AlreadyExists => TlsError::Exists(path.to_owned()),
+        _ => TlsError::Io {
             path: path.to_owned(),
             source,
         },
     })
 }
 
-fn names(path: &Path) -> impl FnOnce(IdentityError) -> TrustError {
+fn names(path: &Path) -> impl FnOnce(IdentityError) -> TlsError {
     let path = path.to_owned();
-    move |source| TrustError::Names { path, source }
+    move |source| TlsError::Names { path, source }
 }
 
-fn crypto(error: rcgen::Error) -> TrustError {
-    TrustError::Crypto(error.to_string())
+fn crypto(error: rcgen::Error) -> TlsError {
+    TlsError::Crypto(error.to_string())
 }
 
 #[cfg(test)]
@@ -682,8 +682,8 @@ mod tests {
         }
         let before = std::fs::read(&files.certificate).unwrap();
         let again = create_node(directory.path(), NodeId(1), &[], LEAF_LIFETIME);
-        assert!(matches!(again, Err(TrustError::Exists(_))), "{again:?}");
-        assert!(matches!(create_ca(directory.path()), Err(TrustError::Exists(_))));
+        assert!(matches!(again, Err(TlsError::Exists(_))), "{again:?}");
+        assert!(matches!(create_ca(directory.path()), Err(TlsError::Exists(_))));
         assert_eq!(std::fs::read(&files.certificate).unwrap(), before);
     }
 
@@ -694,7 +694,7 @@ mod tests {
         assert_ne!(first, second);
         let files = node(one.path(), 1);
         let foreign = load_node_files(&Files::of_ca(other.path()).certificate, &files, NodeId(1));
-        assert!(matches!(foreign, Err(TrustError::WrongCa { .. })), "{foreign:?}");
+        assert!(matches!(foreign, Err(TlsError::WrongCa { .. })), "{foreign:?}");
     }
 
     #[test]
@@ -713,14 +713,11 @@ mod tests {
             assert!(valid_until(&loaded.chain[0]) < valid_until(&loaded.roots[0]));
         }
         let mixed = load_node_files(&ca(&new), &Files::of_node(old.path(), NodeId(1)), NodeId(1));
-        assert!(matches!(mixed, Err(TrustError::WrongCa { .. })), "{mixed:?}");
+        assert!(matches!(mixed, Err(TlsError::WrongCa { .. })), "{mixed:?}");
         let (stranger, _) = cluster();
         std::fs::write(&both, text(ca(&new)) + &text(ca(&stranger))).unwrap();
         let mixed = load_node_files(&both, &Files::of_node(new.path(), NodeId(1)), NodeId(1));
-        assert!(
-            matches!(mixed, Err(TrustError::MixedClusters { .. })),
-            "{mixed:?}"
-        );
+        assert!(matches!(mixed, Err(TlsError::MixedClusters { .. })), "{mixed:?}");
     }
 
     #[test]
@@ -749,11 +746,11 @@ mod tests {
         let load = || load_node(directory.path(), NodeId(1));
         let key = std::fs::read(&files.key).unwrap();
         std::fs::copy(&other.key, &files.key).unwrap();
-        assert!(matches!(load(), Err(TrustError::KeyMismatch { .. })));
+        assert!(matches!(load(), Err(TlsError::KeyMismatch { .. })));
         std::fs::write(&files.key, "nonsense").unwrap();
         assert!(matches!(
             load(),
-            Err(TrustError::NotPem {
+            Err(TlsError::NotPem {
                 expected: "private key",
                 ..
             })
@@ -762,7 +759,7 @@ mod tests {
         std::fs::write(&files.certificate, "nonsense").unwrap();
         assert!(matches!(
             load(),
-            Err(TrustError::NotPem {
+            Err(TlsError::NotPem {
                 expected: "certificate",
                 ..
             })
@@ -790,7 +787,7 @@ mod tests {
             expires,
         };
         let made = issue(directory.path(), &files, &leaf);
-        assert!(matches!(made, Err(TrustError::Expired(_))), "{made:?}");
+        assert!(matches!(made, Err(TlsError::Expired(_))), "{made:?}");
         assert!(!files.key.exists(), "nothing is written");
 
         let ca_files = Files::of_ca(directory.path());
@@ -800,7 +797,7 @@ mod tests {
         let (certificate, key) = sign(&ca_files, &ca, &leaf).unwrap();
         write_pair(directory.path(), &files, &certificate.pem(), &key).unwrap();
         let loaded = load_node(directory.path(), NodeId(1));
-        assert!(matches!(loaded, Err(TrustError::Expired(_))), "{loaded:?}");
+        assert!(matches!(loaded, Err(TlsError::Expired(_))), "{loaded:?}");
     }
 
     #[test]
@@ -839,7 +836,7 @@ mod tests {
         for form in forms {
             std::fs::write(&files.key, form).unwrap();
             let loaded = load_node(directory.path(), NodeId(1));
-            assert!(matches!(loaded, Err(TrustError::EncryptedKey(_))), "{loaded:?}");
+            assert!(matches!(loaded, Err(TlsError::EncryptedKey(_))), "{loaded:?}");
         }
     }
 
@@ -848,14 +845,14 @@ mod tests {
         let (directory, _) = cluster();
         for host in ["node-2", "client-x", "cluster-1", "", "*", "a b"] {
             let made = create_node(directory.path(), NodeId(1), &[host.to_owned()], LEAF_LIFETIME);
-            assert!(matches!(made, Err(TrustError::BadHost(_))), "{host}");
+            assert!(matches!(made, Err(TlsError::BadHost(_))), "{host}");
         }
         for name in ["", "-a", "a-", "A", "a.b", &"x".repeat(CLIENT_NAME_MAX + 1)] {
             let made = create_client(directory.path(), name, LEAF_LIFETIME);
-            assert!(matches!(made, Err(TrustError::BadClientName(_))), "{name}");
+            assert!(matches!(made, Err(TlsError::BadClientName(_))), "{name}");
         }
         create_client(directory.path(), &"x".repeat(CLIENT_NAME_MAX), LEAF_LIFETIME).unwrap();
         let zero = create_node(directory.path(), NodeId(0), &[], LEAF_LIFETIME);
-        assert!(matches!(zero, Err(TrustError::BadNodeId)));
+        assert!(matches!(zero, Err(TlsError::BadNodeId)));
     }
 }

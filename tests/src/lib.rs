@@ -5,7 +5,7 @@ pub mod cluster;
 pub mod decoders;
 mod guide;
 pub mod history;
-pub mod ordeal;
+pub mod kill_test;
 pub mod proxy;
 pub mod sim;
 

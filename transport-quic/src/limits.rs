@@ -110,7 +110,7 @@ pub(crate) const SOCKET_PAUSE: Duration = Duration::from_millis(5);
 pub(crate) const SOCKET_FAULT_TOLD: Duration = Duration::from_secs(1);
 /// The time for which reads from the socket may keep failing before the socket is considered lost. All
 /// connections have timed out by then.
-pub(crate) const SOCKET_PATIENCE: Duration = IDLE_TIMEOUT;
+pub(crate) const SOCKET_TIMEOUT: Duration = IDLE_TIMEOUT;
 
 /// The time for which connections from unknown nodes are refused without a warning. Such refusals are normal
 /// while nodes start and join.
@@ -161,7 +161,7 @@ pub(crate) const CALLING_TIME: Duration = DIAL_TIMEOUT
     .saturating_add(BACKOFF_MAX.saturating_mul(2));
 /// The interval at which a node started by `multiraft::node::Builder` checks whether a peer has rejected it
 /// permanently.
-pub(crate) const HEED_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const REJECTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay after the first failed dial attempt.
 pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest delay between dial attempts. It is short compared with [`DIAL_TIMEOUT`]. While packets are

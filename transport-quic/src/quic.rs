@@ -3,7 +3,7 @@
 
 use crate::calls::{CallError, NotSent, Reply};
 use crate::identity::{CertifiedName, Credentials};
-use crate::limits::{CALLING_TIME, HEED_INTERVAL, INTRODUCTION_BYTES_MAX};
+use crate::limits::{CALLING_TIME, INTRODUCTION_BYTES_MAX, REJECTION_POLL_INTERVAL};
 use crate::refusal::{MUST_END, PeerRejection};
 use crate::status::LinkState;
 use crate::transport::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Options, Sinks, Transport};
@@ -156,7 +156,7 @@ fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let door = Arc::new(Door(Arc::clone(arrivals)));
+    let door = Arc::new(ArrivalSink(Arc::clone(arrivals)));
     let sinks = Sinks {
         frames: door.clone(),
         calls: door.clone(),
@@ -186,7 +186,7 @@ async fn rejected(transport: &Transport) -> String {
             }
         }
         // pace: polls, as peers change and failed dials raise no event
-        tokio::time::sleep(HEED_INTERVAL).await;
+        tokio::time::sleep(REJECTION_POLL_INTERVAL).await;
     }
 }
 
@@ -264,9 +264,9 @@ fn why_no_link(transport: &Weak<Transport>, node: NodeId) -> String {
     }
 }
 
-struct Door(Arc<dyn Arrivals>);
+struct ArrivalSink(Arc<dyn Arrivals>);
 
-impl FrameSink for Door {
+impl FrameSink for ArrivalSink {
     fn deliver(&self, from: NodeId, frame: Bytes) {
         self.0.frame(from, frame);
     }
@@ -284,18 +284,18 @@ impl FrameSink for Door {
     }
 }
 
-impl CallSink for Door {
+impl CallSink for ArrivalSink {
     fn call(&self, from: NodeId, payload: Bytes, reply: Reply) {
         self.0.call(from, payload, Box::new(|answer| reply.send(answer)));
     }
 }
 
 /// Drops client requests, because an application that uses the builder serves its own clients.
-impl ClientSink for Door {
+impl ClientSink for ArrivalSink {
     fn call(&self, _client: &Arc<Client>, _payload: Bytes, _reply: Reply) {}
 }
 
-impl Gate for Door {
+impl Gate for ArrivalSink {
     fn admit(&self, node: NodeId, _incarnation: u64, introduction: &[u8]) -> Result<(), String> {
         let words = |rejection: Rejection| match rejection.is_final {
             true => format!("{}; {MUST_END}", rejection.words),

@@ -13,10 +13,10 @@
 //!
 //! **Transient errors.** quinn stops its I/O task at the first error, and a connection whose task has stopped
 //! appears alive forever. So send errors never reach quinn, and a failed read is retried after a short delay.
-//! Only if reads keep failing for [`SOCKET_PATIENCE`] is the socket considered lost, which closes the
+//! Only if reads keep failing for [`SOCKET_TIMEOUT`] is the socket considered lost, which closes the
 //! endpoint.
 
-use crate::limits::{SOCKET_FAULT_TOLD, SOCKET_PATIENCE, SOCKET_PAUSE};
+use crate::limits::{SOCKET_FAULT_TOLD, SOCKET_PAUSE, SOCKET_TIMEOUT};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::fmt;
@@ -93,17 +93,17 @@ impl Datagrams {
     }
 
     /// Records a failed read and schedules the next attempt. Returns the error if reads have kept failing for
-    /// `SOCKET_PATIENCE`.
+    /// `SOCKET_TIMEOUT`.
     fn note_failure(&self, error: io::Error) -> io::Result<()> {
         let mut reads = self.reads();
         let since = reads
             .failing
             .as_ref()
             .map_or_else(Instant::now, |failing| failing.since);
-        if since.elapsed() >= SOCKET_PATIENCE {
+        if since.elapsed() >= SOCKET_TIMEOUT {
             return Err(error);
         }
-        if reads.told.is_none_or(|told| told.elapsed() >= SOCKET_PATIENCE) {
+        if reads.told.is_none_or(|told| told.elapsed() >= SOCKET_TIMEOUT) {
             tracing::warn!(%error, "cannot read from the QUIC port; retrying");
             reads.told = Some(Instant::now());
         }

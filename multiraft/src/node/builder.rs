@@ -4,7 +4,7 @@
 use super::adapter::{Adapter, Living, Make, PeerList};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
-use super::links::Door;
+use super::links::ArrivalHandler;
 use super::metrics::Tallies;
 use super::options::Options;
 use super::roster::{Introduction, Roster};
@@ -75,7 +75,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
 
         let intake = Intake::new(options.workers, InboxLimits::default());
         let (signals, (calls, called)) = (Arc::<Signals>::default(), mpsc::unbounded_channel());
-        let door = Door {
+        let door = ArrivalHandler {
             intake: intake.clone(),
             snapshots: intake.snapshots(disk.staging),
             roster: Arc::clone(&disk.roster),

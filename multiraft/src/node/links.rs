@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 pub(super) type Call = (Bytes, Box<dyn FnOnce(Bytes) + Send>);
 
 /// The handler to which the network delivers frames, calls, snapshots and link events.
-pub(super) struct Door {
+pub(super) struct ArrivalHandler {
     pub(super) intake: Intake,
     pub(super) snapshots: Snapshots,
     pub(super) roster: Arc<Roster>,
@@ -26,13 +26,13 @@ pub(super) struct Door {
     pub(super) calls: mpsc::UnboundedSender<Call>,
 }
 
-impl BulkSink for Door {
+impl BulkSink for ArrivalHandler {
     fn begin(&self, from: NodeId, header: Bytes) -> Result<Box<dyn BulkReceiver>, String> {
         self.snapshots.begin(from, header)
     }
 }
 
-impl Arrivals for Door {
+impl Arrivals for ArrivalHandler {
     fn admit(&self, node: NodeId, introduction: &[u8]) -> Result<(), Rejection> {
         if self.roster.admit(node, introduction)? {
             self.signals.news.notify_one();

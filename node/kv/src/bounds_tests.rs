@@ -111,8 +111,8 @@ fn no_read_looks_at_more_than_it_may() {
         })
         .encode()
     };
-    let look = |values| {
-        Look {
+    let multi_get = |values| {
+        MultiGet {
             keys: keys.clone(),
             values,
         }
@@ -136,8 +136,8 @@ fn no_read_looks_at_more_than_it_may() {
         );
     }
     for (what, query) in [
-        ("values", look(true)),
-        ("versions", look(false)),
+        ("values", multi_get(true)),
+        ("versions", multi_get(false)),
         ("KEYS", scan(b"*", false)),
         ("KEYS of none", scan(b"x*", false)),
         ("pairs", scan(b"*", true)),
@@ -184,9 +184,9 @@ fn whoever_removes_keys_reads_no_values() {
 fn a_look_answers_a_part_and_only_for_its_own_keys() {
     let rows = Metered::new();
     let names: Vec<String> = (0..KEYS).map(name).collect();
-    let look = |from: usize, values| {
+    let multi_get = |from: usize, values| {
         let keys = names[from..].iter().map(|name| Slice(name.as_bytes())).collect();
-        Look { keys, values }.encode()
+        MultiGet { keys, values }.encode()
     };
     let found = |query: &[u8], span| match evaluate_within(&rows, query, Stamp(1), span) {
         Queried::Answer(bytes) => match Answer::decode(bytes) {
@@ -195,24 +195,30 @@ fn a_look_answers_a_part_and_only_for_its_own_keys() {
         },
         Queried::AdvanceClock => panic!("no key has a deadline"),
     };
-    assert_eq!(found(&look(0, true), Span::ALL), Ok(LOOK_BYTES_MAX / VALUE_BYTES));
-    assert_eq!(found(&look(0, false), Span::ALL), Ok(LOOKED_KEYS_MAX));
+    assert_eq!(
+        found(&multi_get(0, true), Span::ALL),
+        Ok(LOOK_BYTES_MAX / VALUE_BYTES)
+    );
+    assert_eq!(found(&multi_get(0, false), Span::ALL), Ok(LOOKED_KEYS_MAX));
     let end = name(10);
     let span = Span {
         start: b"",
         end: Some(end.as_bytes()),
     };
     assert_eq!(
-        found(&look(4, false), span),
+        found(&multi_get(4, false), span),
         Ok(6),
         "the others are another range's"
     );
     assert_eq!(
-        found(&look(10, false), span),
+        found(&multi_get(10, false), span),
         Err(Some(Answer::Failed(Failure::WrongRange)))
     );
-    let look = look(0, true);
-    assert!(Query::decode(&look).is_err(), "it is no step of a transaction");
+    let multi_get = multi_get(0, true);
+    assert!(
+        Query::decode(&multi_get).is_err(),
+        "it is no step of a transaction"
+    );
 }
 
 #[test]

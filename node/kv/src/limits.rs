@@ -22,9 +22,9 @@ pub const SCAN_BYTES_MAX: usize = 1 << 20;
 /// Bytes of rows that one read of several keys looks at, the last row not counted, so that the range's other requests wait for
 /// milliseconds: whoever asks goes on with the next read. Values that are not wanted are not looked at.
 pub const LOOKED_BYTES_MAX: usize = 4 << 20;
-/// Keys that one `Look` looks at.
+/// Keys that one `MultiGet` looks at.
 pub const LOOKED_KEYS_MAX: usize = 2048;
-/// Bytes of values after which a `Look` ends.
+/// Bytes of values after which a `MultiGet` ends.
 pub const LOOK_BYTES_MAX: usize = 1 << 20;
 /// Keys of one `Query::GetMany`, `Exists` or `Versions`, which cannot answer a part. Only older nodes ask for that many at once.
 pub const KEYS_AT_ONCE_MAX: usize = 64 << 10;

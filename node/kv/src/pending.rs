@@ -13,7 +13,7 @@ use crate::info::{Access, Keys};
 use crate::keyspace::state::{State, user_row};
 use crate::limits::LOOKED_KEYS_MAX;
 use crate::query::Query;
-use crate::query::look::Look;
+use crate::query::multi_get::MultiGet;
 use crate::record::Record;
 use multiraft::{Entry, Index, Payload, Unapplied};
 use std::collections::{HashMap, VecDeque};
@@ -125,7 +125,7 @@ pub fn point_keys(query: &[u8]) -> Option<Vec<Slice<'_>>> {
             }
             _ => return None,
         },
-        Err(_) => Look::decode(query).ok()?.keys,
+        Err(_) => MultiGet::decode(query).ok()?.keys,
     };
     (keys.len() <= LOOKED_KEYS_MAX).then_some(keys)
 }

@@ -1,7 +1,7 @@
 //! The reads: types, encoding, and their evaluation against a group's applied state. They change nothing.
 
 pub mod expiring;
-pub mod look;
+pub mod multi_get;
 
 use crate::answer::{self, Failure, Page};
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
@@ -17,7 +17,7 @@ use crate::limits::{
 use crate::record::Record;
 use bytes::Bytes;
 use expiring::Expiring;
-use look::Look;
+use multi_get::MultiGet;
 use multiraft::{Queried, Stamp};
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
@@ -156,7 +156,7 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp) -> Que
     evaluate_within(state, query, stamp, Span::ALL)
 }
 
-/// Evaluates an encoded query, a `Look` or an `Expiring`, of a group that serves these keys, at the leader's clock.
+/// Evaluates an encoded query, a `MultiGet` or an `Expiring`, of a group that serves these keys, at the leader's clock.
 pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, span: Span<'_>) -> Queried {
     let counters = Counters::load(state);
     let reader = Reader {
@@ -172,7 +172,7 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
             false => answer::failed(Failure::WrongRange),
         });
     }
-    let answer = match (Query::decode(query), Look::decode(query)) {
+    let answer = match (Query::decode(query), MultiGet::decode(query)) {
         (Ok(query), _) if query.info().keys.are_within(span) => reader.answer(&query, &counters),
         // The span was a range before a merge. No other range has its keys, so `WrongRange` would be asked about for ever.
         (Ok(Query::CountSpan { start, end }), _)
@@ -180,7 +180,9 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
         {
             Ok(answer::failed(Failure::AnswerTooLong))
         }
-        (_, Ok(look)) if look.keys.first().is_none_or(|key| span.contains(key.0)) => reader.look(&look),
+        (_, Ok(multi_get)) if multi_get.keys.first().is_none_or(|key| span.contains(key.0)) => {
+            reader.multi_get(&multi_get)
+        }
         (Err(Undecodable), Err(Undecodable)) => Ok(answer::failed(Failure::Undecodable)),
         _ => Ok(answer::failed(Failure::WrongRange)),
     };
@@ -361,7 +363,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
     }
 
     fn versions(&self, keys: &[Slice<'_>]) -> Result<Vec<Option<Bytes>>, AdvanceClock> {
-        let version = |(record, _)| look::version(&record);
+        let version = |(record, _)| multi_get::version(&record);
         keys.iter()
             .map(|key| Ok(self.head(key.0, &mut 0)?.map(version)))
             .collect()

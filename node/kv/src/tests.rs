@@ -605,7 +605,7 @@ fn rows_of(keys: &[&'static [u8]]) -> BTreeMap<Bytes, Bytes> {
 #[test]
 fn what_an_older_version_counted_without_bytes_is_counted_anew() {
     let mut rows = rows_of(&[b"a", b"bc"]);
-    let counted = outlook(&rows);
+    let counted = range_stats(&rows);
     assert_eq!(counted.bytes, Some(2 * (1 + 10) + 2 * 3));
     let numbers = [1_u64, 2, 2, u64::MAX].map(u64::to_be_bytes); // clock, version, keys, next deadline
     rows.insert(
@@ -613,7 +613,7 @@ fn what_an_older_version_counted_without_bytes_is_counted_anew() {
         [&[1], &numbers.concat()[..]].concat().into(),
     );
     assert_eq!(
-        (outlook(&rows).bytes, outlook(&rows).next_expiry),
+        (range_stats(&rows).bytes, range_stats(&rows).next_expiry),
         (None, Some(0))
     );
     assert_eq!(ask(&rows, 1, Query::Count), Some(Answer::Integer(2)));
@@ -622,7 +622,7 @@ fn what_an_older_version_counted_without_bytes_is_counted_anew() {
         1,
         Command::String(StringCommand::Batch { operations: vec![] }),
     );
-    assert_eq!(outlook(&rows), counted);
+    assert_eq!(range_stats(&rows), counted);
     check_rows(&rows);
 }
 

@@ -7,7 +7,7 @@ use crate::info::{Access, Keys};
 use crate::keyspace::span::Span;
 use crate::operands::Step;
 use crate::query::Query;
-use crate::query::look::Look;
+use crate::query::multi_get::MultiGet;
 use bytes::Bytes;
 
 /// Keys that one request is about.
@@ -42,8 +42,8 @@ impl<'a> Touched<'a> {
 
     /// By an encoded query. `draw` chooses one of several keys.
     pub fn by_query(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
-        if let Ok(look) = Look::decode(payload) {
-            return Touched::by_keys(Keys::list(&look.keys, Access::Read), draw);
+        if let Ok(multi_get) = MultiGet::decode(payload) {
+            return Touched::by_keys(Keys::list(&multi_get.keys, Access::Read), draw);
         }
         match Query::decode(payload).ok()? {
             Query::Weigh { .. } => None, // Only the node itself sends this query, so it is not client load.

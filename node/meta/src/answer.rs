@@ -31,7 +31,7 @@ pub enum Answer {
     /// The operation has this id.
     Begun(u64),
     /// The nodes.
-    Fleet(Fleet),
+    NodeList(NodeList),
     /// Part of the map.
     Ranges {
         /// In key order.
@@ -68,7 +68,7 @@ pub struct Placement {
 
 /// The nodes of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fleet {
+pub struct NodeList {
     /// Grows with every change of what is below; 0 before the cluster was founded.
     pub version: u64,
     /// None: as in the version that the asker has.

@@ -156,7 +156,7 @@ pub struct Reported {
 
 impl Command {
     /// The rules that all nodes must have before it is proposed.
-    pub fn rules(&self) -> u16 {
+    pub fn feature_level(&self) -> u16 {
         let is_new = match self {
             Command::Conditional { .. }
             | Command::Maintain { .. }

@@ -1,6 +1,6 @@
 //! Evaluates queries against the meta group's applied rows. Changes nothing.
 
-use crate::answer::{Answer, Fleet, KnownRange, News, Overview, Placement, Refused, Summary};
+use crate::answer::{Answer, KnownRange, News, NodeList, Overview, Placement, Refused, Summary};
 use crate::apply::maintenance;
 use crate::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::query::Query;
@@ -23,7 +23,7 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8]) -> Bytes {
 fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
     let ledger = rows::ledger(state);
     match query {
-        Query::Fleet { known_version } => Answer::Fleet(fleet(state, &ledger, known_version)),
+        Query::NodeList { known_version } => Answer::NodeList(node_list(state, &ledger, known_version)),
         Query::Ranges { from, limit } => ranges(state, &from, limit),
         Query::Operations => {
             let mut operations: Vec<Operation> = rows::all(state, Table::Running);
@@ -58,13 +58,13 @@ fn answer<S: State + ?Sized>(state: &S, query: Query) -> Answer {
     }
 }
 
-fn fleet<S: State + ?Sized>(state: &S, ledger: &Ledger, known_version: u64) -> Fleet {
+fn node_list<S: State + ?Sized>(state: &S, ledger: &Ledger, known_version: u64) -> NodeList {
     let version = ledger.fleet_version;
     let news = || News {
         nodes: rows::nodes(state),
         meta: rows::get(state, &rows::single(Table::Meta)).map(|known: KnownRange| known.range),
     };
-    Fleet {
+    NodeList {
         version,
         news: (version != known_version).then(news),
         resync: ledger.resync,

@@ -5,9 +5,9 @@ use crate::condition::{Condition, Majorities};
 use crate::descriptor::RangeDescriptor;
 use crate::encoding::Described;
 use crate::{
-    Addresses, Answer, Applier, Command, Ending, Fleet, JournalEntry, JournalKind, KnownRange, Member, News,
-    NodeRecord, NodeState, Operation, OperationKind, OperationState, Overview, Placement, Planned, Query,
-    Refused, Reported, Settings, Summary, evaluate,
+    Addresses, Answer, Applier, Command, Ending, JournalEntry, JournalKind, KnownRange, Member, News,
+    NodeList, NodeRecord, NodeState, Operation, OperationKind, OperationState, Overview, Placement, Planned,
+    Query, Refused, Reported, Settings, Summary, evaluate,
 };
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
@@ -209,7 +209,7 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
 /// Queries: one of each kind.
 pub fn query_seeds() -> Vec<Vec<u8>> {
     let queries = [
-        Query::Fleet { known_version: 300 },
+        Query::NodeList { known_version: 300 },
         Query::Ranges {
             from: b"key".to_vec(),
             limit: 10,
@@ -229,7 +229,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
 /// Answers: one of each kind.
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     let (node, operation, entry) = (record(), operation(), entry());
-    let fleet = |news| Fleet {
+    let node_list = |news| NodeList {
         version: 9,
         news,
         resync: 1,
@@ -262,8 +262,8 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
             refused: vec![5, 300],
         },
         Answer::Begun(1),
-        Answer::Fleet(fleet(None)),
-        Answer::Fleet(fleet(Some(news))),
+        Answer::NodeList(node_list(None)),
+        Answer::NodeList(node_list(Some(news))),
         Answer::Ranges {
             ranges: vec![known],
             next: Some(b"m".to_vec()),

@@ -32,7 +32,7 @@ pub mod query;
 pub mod record;
 mod rows;
 
-pub use answer::{Answer, Fleet, KnownRange, News, Overview, Placement, Refused, Summary};
+pub use answer::{Answer, KnownRange, News, NodeList, Overview, Placement, Refused, Summary};
 pub use apply::Applier;
 pub use command::{Command, Reported};
 pub use condition::Condition;

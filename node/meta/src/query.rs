@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// A read. Variants are only ever appended: their order is the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// The nodes and the meta group's own descriptor. Answers `Fleet`; without them when the version is the known one.
-    Fleet {
+    /// The nodes and the meta group's own descriptor. Answers `NodeList`; without them when the version is the known one.
+    NodeList {
         /// The version that the asker has; 0: none.
         known_version: u64,
     },

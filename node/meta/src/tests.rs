@@ -140,8 +140,8 @@ fn a_cluster_is_founded_once() {
         apply(&mut rows, 1, &join(1, 7)),
         Answer::Refused(Refused::NotFounded)
     );
-    let fleet = |rows: &Rows| ask(rows, &Query::Fleet { known_version: 0 });
-    assert_eq!(fleet(&rows), Answer::Fleet(Fleet::default()));
+    let node_list = |rows: &Rows| ask(rows, &Query::NodeList { known_version: 0 });
+    assert_eq!(node_list(&rows), Answer::NodeList(NodeList::default()));
     apply(&mut rows, 10, &founding());
     let before = rows.clone();
     let other = Command::Bootstrap {
@@ -152,16 +152,16 @@ fn a_cluster_is_founded_once() {
     assert_eq!(rows, before, "it was founded already");
     let found = summary(&rows);
     assert_eq!((found.nodes, found.ranges, found.next_id), (3, 2, 4));
-    let Answer::Fleet(fleet) = fleet(&rows) else {
+    let Answer::NodeList(node_list) = node_list(&rows) else {
         panic!("no fleet")
     };
-    let news = fleet.news.expect("nothing was known");
+    let news = node_list.news.expect("nothing was known");
     assert_eq!(news.nodes[2].state, NodeState::Expected);
     assert_eq!(news.meta, Some(Described(range(1, "", Some(""), 1))));
-    let known_version = fleet.version;
+    let known_version = node_list.version;
     assert!(matches!(
-        ask(&rows, &Query::Fleet { known_version }),
-        Answer::Fleet(Fleet { news: None, .. })
+        ask(&rows, &Query::NodeList { known_version }),
+        Answer::NodeList(NodeList { news: None, .. })
     ));
 }
 
@@ -232,10 +232,10 @@ fn a_node_joins_with_one_file_for_ever() {
         apply(&mut rows, 40, &Command::Update(moved.clone())),
         Answer::Done
     );
-    let Answer::Fleet(fleet) = ask(&rows, &Query::Fleet { known_version: 0 }) else {
+    let Answer::NodeList(node_list) = ask(&rows, &Query::NodeList { known_version: 0 }) else {
         panic!("no fleet")
     };
-    let record = &fleet.news.expect("news").nodes[3];
+    let record = &node_list.news.expect("news").nodes[3];
     assert_eq!(
         (&record.member, record.file, record.since),
         (&moved, Some(74), 20)
@@ -396,15 +396,15 @@ fn the_meta_groups_own_descriptor_is_no_part_of_the_map() {
         1,
         &report(1, vec![grown.clone(), range(1, "", Some(""), 1)]),
     );
-    let Answer::Fleet(fleet) = ask(
+    let Answer::NodeList(node_list) = ask(
         &rows,
-        &Query::Fleet {
+        &Query::NodeList {
             known_version: before.fleet_version,
         },
     ) else {
         panic!("no fleet")
     };
-    assert_eq!(fleet.news.and_then(|news| news.meta), Some(Described(grown)));
+    assert_eq!(node_list.news.and_then(|news| news.meta), Some(Described(grown)));
     assert_eq!(summary(&rows).map_version, before.map_version);
 }
 
@@ -571,7 +571,7 @@ fn messages_survive_a_round_trip_and_no_part_of_one_is_taken_for_it() {
     assert!(Command::decode(&[&bytes[..], &[0]].concat()).is_err());
     let command = join(3, u128::MAX);
     assert_eq!(Command::decode(&command.encode()), Ok(command));
-    let query = Query::Fleet { known_version: 9 };
+    let query = Query::NodeList { known_version: 9 };
     assert_eq!(Query::decode(&query.encode()), Ok(query));
     let answer = Answer::Refused(Refused::UsedNode { node: 3 });
     assert_eq!(Answer::decode(&answer.encode()), Ok(answer));

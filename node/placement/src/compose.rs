@@ -1,7 +1,7 @@
 //! Builds the cluster's state from the meta group's records and from the usage that the nodes report.
 
-use crate::picture::{Health, NO_ANSWER, Node, Picture, Range};
-use crate::usage::{Usage, Usual};
+use crate::cluster_state::{ClusterState, Health, NO_ANSWER, Node, Range};
+use crate::usage::{AverageUsage, Usage};
 use flotilla_meta::{KnownRange, Placement};
 use multiraft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ pub fn compose(
     meta: Option<&KnownRange>,
     map: &[KnownRange],
     placement: Placement,
-) -> Picture {
+) -> ClusterState {
     let known = meta.into_iter().chain(map);
     let mut ranges: BTreeMap<u64, Range> = known
         .map(|known| (known.range.group.0, range_of(known)))
@@ -25,13 +25,13 @@ pub fn compose(
             left.next = Some(pair[1].range.group.0);
         }
     }
-    Picture {
+    ClusterState {
         hold: hold(&nodes, &ranges),
         nodes,
         ranges,
         running: placement.running,
         settings: placement.settings,
-        ..Picture::default()
+        ..ClusterState::default()
     }
 }
 
@@ -63,29 +63,32 @@ pub(crate) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -
 
 /// Adds what the nodes tell.
 pub fn add_usage(
-    picture: &mut Picture,
-    usual: &mut BTreeMap<u64, Usual>,
+    cluster_state: &mut ClusterState,
+    usual: &mut BTreeMap<u64, AverageUsage>,
     told: Vec<(NodeId, Usage)>,
     now: Instant,
 ) {
     for (node, usage) in told {
-        picture.held.insert(node.0, usage.replicas);
+        cluster_state.held.insert(node.0, usage.replicas);
         for used in usage.led {
             usual.entry(used.range).or_default().follow(used, now);
         }
         for id in usage.barred {
-            picture
+            cluster_state
                 .ranges
                 .entry(id)
                 .and_modify(|range| range.barred.push(node.0));
         }
         for (id, moves) in usage.moves {
-            picture.ranges.entry(id).and_modify(|range| range.moves += moves);
+            cluster_state
+                .ranges
+                .entry(id)
+                .and_modify(|range| range.moves += moves);
         }
     }
-    usual.retain(|id, _| picture.ranges.contains_key(id));
-    for (id, range) in &mut picture.ranges {
-        if let Some(Usual { used, .. }) = usual.get(id) {
+    usual.retain(|id, _| cluster_state.ranges.contains_key(id));
+    for (id, range) in &mut cluster_state.ranges {
+        if let Some(AverageUsage { used, .. }) = usual.get(id) {
             (range.bytes, range.requests) = (used.bytes, used.requests);
             range.learners.clone_from(&used.learners);
         }
@@ -96,9 +99,9 @@ pub fn add_usage(
 
 /// Marks linked nodes that did not report their usage, so that they get no leaders or replicas. A node that
 /// was just killed leads nothing, and would otherwise be the first choice.
-pub fn mark_unresponsive(picture: &mut Picture) {
-    for (id, node) in &mut picture.nodes {
-        if node.health == Health::Live && node.unfit.is_empty() && !picture.held.contains_key(id) {
+pub fn mark_unresponsive(cluster_state: &mut ClusterState) {
+    for (id, node) in &mut cluster_state.nodes {
+        if node.health == Health::Live && node.unfit.is_empty() && !cluster_state.held.contains_key(id) {
             node.unfit = NO_ANSWER.to_owned();
         }
     }

@@ -1,11 +1,11 @@
 //! Says why ranges are where they are, and what comes next. Nothing is decided here: it asks the functions that decide.
 
-use crate::board::{Board, lacks};
+use crate::cluster_state::{ClusterState, Health, Node};
 use crate::health::{RangeHealth, ReplicaState, Service, Verdict};
-use crate::picture::{Health, Node, Picture};
 use crate::plan::even::MOVES_OF_A_RANGE_MAX;
 use crate::plan::repair::{because, near, need, obstacle};
 use crate::plan::{Plan, plan};
+use crate::planning::{PlanningState, lacks};
 use crate::redundancy::verdict;
 use crate::score::is_worth_it;
 use crate::words;
@@ -96,16 +96,16 @@ pub enum Outlook {
 }
 
 /// Why this range is where it is; None: there is none with this id.
-pub fn explain_range(picture: &Picture, range: u64) -> Option<RangeStory> {
-    let view = View::of(picture);
-    let at = view.board.find(range)?;
-    let known = &picture.ranges[&range];
-    let nodes = picture.nodes.iter();
+pub fn explain_range(cluster_state: &ClusterState, range: u64) -> Option<RangeStory> {
+    let view = View::of(cluster_state);
+    let at = view.planning.find(range)?;
+    let known = &cluster_state.ranges[&range];
+    let nodes = cluster_state.nodes.iter();
     let others = nodes.filter(|(id, node)| !known.homes.contains(id) && node.state != NodeState::Left);
     let homes = known.homes.iter();
     Some(RangeStory {
         range,
-        wanted: view.board.wanted(at),
+        wanted: view.planning.wanted(at),
         live: view.verdict.range(range).map_or(0, |health| health.available),
         leader: view.leader(range),
         homes: homes.map(|id| reason(*id, view.why_here(at, *id))).collect(),
@@ -117,10 +117,10 @@ pub fn explain_range(picture: &Picture, range: u64) -> Option<RangeStory> {
 }
 
 /// What is to become of this node; None: there is none with this id.
-pub fn explain_node(picture: &Picture, id: u64) -> Option<NodeStory> {
-    let node = picture.nodes.get(&id)?;
-    let ranges = || picture.ranges.values();
-    let staying = picture
+pub fn explain_node(cluster_state: &ClusterState, id: u64) -> Option<NodeStory> {
+    let node = cluster_state.nodes.get(&id)?;
+    let ranges = || cluster_state.ranges.values();
+    let staying = cluster_state
         .nodes
         .values()
         .filter(|node| node.state.serves())
@@ -132,13 +132,13 @@ pub fn explain_node(picture: &Picture, id: u64) -> Option<NodeStory> {
     let all_leaders = ranges().filter(|range| range.leader.is_some()).count();
     Some(NodeStory {
         node: id,
-        outlook: outlook(picture, node, replicas),
+        outlook: outlook(cluster_state, node, replicas),
         replicas,
         replicas_average: all_replicas / staying,
         leaders,
         leaders_average: all_leaders / staying,
         kept_by: match node.state {
-            NodeState::Leaving => kept_by(picture, id),
+            NodeState::Leaving => kept_by(cluster_state, id),
             _ => Vec::new(),
         },
     })
@@ -146,8 +146,8 @@ pub fn explain_node(picture: &Picture, id: u64) -> Option<NodeStory> {
 
 /// The picture, and what follows from it.
 struct View<'a> {
-    picture: &'a Picture,
-    board: Board<'a>,
+    cluster_state: &'a ClusterState,
+    planning: PlanningState<'a>,
     plan: Plan,
     verdict: Verdict,
     /// Steps of the plan, by range.
@@ -157,8 +157,8 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    fn of(picture: &'a Picture) -> View<'a> {
-        let plan = plan(picture);
+    fn of(cluster_state: &'a ClusterState) -> View<'a> {
+        let plan = plan(cluster_state);
         let steps = plan.steps.iter().zip(0..).map(|(step, at)| (step.group.0, at));
         let blocked = plan
             .blocked
@@ -166,20 +166,20 @@ impl<'a> View<'a> {
             .zip(0..)
             .map(|(blocked, at)| (blocked.range, at));
         View {
-            picture,
-            board: Board::of(picture),
+            cluster_state,
+            planning: PlanningState::of(cluster_state),
             steps: steps.collect(),
             blocked: blocked.collect(),
             plan,
-            verdict: verdict(picture),
+            verdict: verdict(cluster_state),
         }
     }
 
     /// Returns the leader that the survey found, or else the last one that the meta group heard of.
     fn leader(&self, range: u64) -> Option<u64> {
-        match self.picture.facts {
+        match self.cluster_state.facts {
             Some(_) => self.verdict.leader(range),
-            None => self.picture.ranges[&range].leader,
+            None => self.cluster_state.ranges[&range].leader,
         }
     }
 
@@ -244,8 +244,8 @@ impl<'a> View<'a> {
     }
 
     fn next(&self, at: usize) -> Next {
-        let id = self.board.ranges[at].id;
-        let running = self.picture.running.iter();
+        let id = self.planning.ranges[at].id;
+        let running = self.cluster_state.running.iter();
         let mut running = running.filter(|operation| operation.planned.group.0 == id);
         let moves = self
             .step(id)
@@ -253,8 +253,8 @@ impl<'a> View<'a> {
         let (state, why) = if let Some(operation) = running.next() {
             let why = format!("{}. Now: {}", described(&operation.planned), operation.step);
             (Outlook::Running, why)
-        } else if !self.picture.hold.is_empty() {
-            let why = format!("nothing is moved now: {}", self.picture.hold);
+        } else if !self.cluster_state.hold.is_empty() {
+            let why = format!("nothing is moved now: {}", self.cluster_state.hold);
             (Outlook::Blocked, why)
         } else if let Some(step) = moves {
             (Outlook::Planned, described(step))
@@ -268,10 +268,10 @@ impl<'a> View<'a> {
 
     /// No replica moves next, and nothing is in the way.
     fn later(&self, at: usize) -> (Outlook, String) {
-        let placed = &self.board.ranges[at];
-        let lacks = self.board.wanted(at).saturating_sub(placed.homes.len());
-        if let Ok(Some(need)) = need(&self.board, at) {
-            let why = because(&self.board, &need);
+        let placed = &self.planning.ranges[at];
+        let lacks = self.planning.wanted(at).saturating_sub(placed.homes.len());
+        if let Ok(Some(need)) = need(&self.planning, at) {
+            let why = because(&self.planning, &need);
             let why = format!("{why}. Its turn comes when fewer others are on their way");
             (Outlook::Waiting, why)
         } else if let Some(why) = self.trouble(placed.id) {
@@ -289,10 +289,10 @@ impl<'a> View<'a> {
 
     /// What speaks for or against a node that has a replica.
     fn why_here(&self, at: usize, id: u64) -> String {
-        let Some(node) = self.picture.nodes.get(&id) else {
+        let Some(node) = self.cluster_state.nodes.get(&id) else {
             return "it is unknown".to_owned();
         };
-        let range = self.board.ranges[at].id;
+        let range = self.planning.ranges[at].id;
         let state = |health: &RangeHealth| health.states.get(&id).copied().filter(|_| health.has_leader());
         let absence = self
             .verdict
@@ -303,15 +303,15 @@ impl<'a> View<'a> {
             true => "it leads the range; ",
             false => "",
         };
-        let site = self.board.site(id).expect("all nodes have one");
-        let why = match self.board.nodes[site].flaw {
-            Some(_) => obstacle(node, &self.picture.settings).map(|why| format!("it {why}")),
+        let site = self.planning.site(id).expect("all nodes have one");
+        let why = match self.planning.nodes[site].flaw {
+            Some(_) => obstacle(node, &self.cluster_state.settings).map(|why| format!("it {why}")),
             None if absence.is_some() => absence.map(|why| format!("its replica {why}")),
-            None if !is_live(self.picture, id) => Some("it is silent, and may come back".to_owned()),
+            None if !is_live(self.cluster_state, id) => Some("it is silent, and may come back".to_owned()),
             None if node.is_full() => {
                 Some("its disk is nearly full: give it space, or decommission it".to_owned())
             }
-            None => near(&self.board, at, site, site),
+            None => near(&self.planning, at, site, site),
         };
         format!(
             "{leads}{}",
@@ -321,10 +321,10 @@ impl<'a> View<'a> {
 
     /// Why a node has no replica of the range.
     fn why_not(&self, at: usize, id: u64, node: &Node) -> String {
-        let site = self.board.site(id).expect("all nodes have one");
-        let placed = &self.board.ranges[at];
+        let site = self.planning.site(id).expect("all nodes have one");
+        let placed = &self.planning.ranges[at];
         let step = self.step(placed.id);
-        if let Some(why) = obstacle(node, &self.picture.settings) {
+        if let Some(why) = obstacle(node, &self.cluster_state.settings) {
             format!("it {why}")
         } else if placed.homes.contains(&site) {
             "a replica is on its way to it".to_owned()
@@ -337,22 +337,22 @@ impl<'a> View<'a> {
 
     /// A node that could have a replica, beside those that have one.
     fn no_better(&self, at: usize, to: usize) -> String {
-        let (board, placed) = (&self.board, &self.board.ranges[at]);
-        let (taker, homes) = (&board.nodes[to], placed.homes.iter().copied());
+        let (planning, placed) = (&self.planning, &self.planning.ranges[at]);
+        let (taker, homes) = (&planning.nodes[to], placed.homes.iter().copied());
         let as_far = |home: &usize| {
-            let here = board.crowd(at, *home, board.nodes[*home].place);
-            board.crowd(at, *home, taker.place) <= here
+            let here = planning.crowd(at, *home, planning.nodes[*home].place);
+            planning.crowd(at, *home, taker.place) <= here
         };
-        let average = board.average(|node| node.may_take, |node| node.replicas);
+        let average = planning.average(|node| node.may_take, |node| node.replicas);
         let helps = |home: &usize| {
-            let giver = &board.nodes[*home].replicas.weight;
+            let giver = &planning.nodes[*home].replicas.weight;
             is_worth_it(giver, &taker.replicas.weight, &placed.replica, &average)
         };
         let mut as_far = homes.filter(as_far).peekable();
         // If the node's zone has a replica, the node could only take that one's place.
-        let zone = self.picture.settings.spread.first().and_then(|name| {
+        let zone = self.cluster_state.settings.spread.first().and_then(|name| {
             let value = taker.node.labels.get(name)?;
-            let mut homes = placed.homes.iter().map(|home| &board.nodes[*home]);
+            let mut homes = placed.homes.iter().map(|home| &planning.nodes[*home]);
             let other = homes.find(|home| home.node.labels.get(name) == Some(value))?;
             Some(format!(
                 "{name} {value} has a replica already (node {})",
@@ -363,7 +363,7 @@ impl<'a> View<'a> {
             "a move to it would spread the replicas less widely"
         } else if !as_far.any(|home| helps(&home)) {
             "a move to it would not improve the balance"
-        } else if self.picture.settings.is_paused {
+        } else if self.cluster_state.settings.is_paused {
             "a move to it would improve the balance, but balancing is paused"
         } else if placed.range.moves >= MOVES_OF_A_RANGE_MAX {
             "a move to it would improve the balance, but the range was moved too often in the last hour"
@@ -378,8 +378,8 @@ fn reason(node: u64, why: String) -> Reason {
     Reason { node, why }
 }
 
-fn is_live(picture: &Picture, node: u64) -> bool {
-    let node = picture.nodes.get(&node);
+fn is_live(cluster_state: &ClusterState, node: u64) -> bool {
+    let node = cluster_state.nodes.get(&node);
     node.is_some_and(|node| node.health == Health::Live)
 }
 
@@ -397,7 +397,7 @@ fn described(step: &Planned) -> String {
     format!("{what}: {}", step.reason)
 }
 
-fn outlook(picture: &Picture, node: &Node, replicas: usize) -> String {
+fn outlook(cluster_state: &ClusterState, node: &Node, replicas: usize) -> String {
     let left = words::count(replicas, "replica");
     match (node.state, node.health) {
         (NodeState::Leaving, _) if replicas == 0 => {
@@ -413,11 +413,13 @@ fn outlook(picture: &Picture, node: &Node, replicas: usize) -> String {
         (_, Health::Silent(seconds)) => {
             format!("it has not been heard for {seconds} seconds: its replicas are replaced if it stays away")
         }
-        _ if lacks(node, &picture.settings).is_some() => match obstacle(node, &picture.settings) {
-            Some(why) => format!("its {left} go to other nodes: it {why}"),
-            None => "its replicas go to other nodes".to_owned(),
-        },
-        _ => match obstacle(node, &picture.settings) {
+        _ if lacks(node, &cluster_state.settings).is_some() => {
+            match obstacle(node, &cluster_state.settings) {
+                Some(why) => format!("its {left} go to other nodes: it {why}"),
+                None => "its replicas go to other nodes".to_owned(),
+            }
+        }
+        _ => match obstacle(node, &cluster_state.settings) {
             Some(why) => format!("it keeps its replicas and gets no others: it {why}"),
             None => {
                 "it stays, and has as many replicas and leaders as the rules and the load give it".to_owned()
@@ -426,9 +428,9 @@ fn outlook(picture: &Picture, node: &Node, replicas: usize) -> String {
     }
 }
 
-fn kept_by(picture: &Picture, id: u64) -> Vec<Kept> {
-    let view = View::of(picture);
-    let ranges = picture.ranges.iter().enumerate();
+fn kept_by(cluster_state: &ClusterState, id: u64) -> Vec<Kept> {
+    let view = View::of(cluster_state);
+    let ranges = cluster_state.ranges.iter().enumerate();
     let kept = ranges.filter(|(_, (_, range))| range.homes.contains(&id));
     let kept = kept.map(|(at, (range, _))| Kept {
         range: *range,

@@ -1,15 +1,15 @@
 //! What would come of a picture if nothing else happened: plan after plan, each taken as done.
 
-use crate::board::change;
-use crate::picture::{Picture, Range};
+use crate::cluster_state::{ClusterState, Range};
 use crate::plan::{Blocked, plan};
+use crate::planning::change;
 use flotilla_meta::{OperationKind, Planned};
 
 /// Steps in the order in which they would be begun, at most so many; how it would be after them; and what could not be done.
 ///
 /// Replicas that ranges merely lack are not among them: leaders of ranges add those by themselves.
-pub fn forecast(picture: &Picture, most: usize) -> (Vec<Planned>, Picture, Vec<Blocked>) {
-    let mut then = picture.clone();
+pub fn forecast(cluster_state: &ClusterState, most: usize) -> (Vec<Planned>, ClusterState, Vec<Blocked>) {
+    let mut then = cluster_state.clone();
     for operation in std::mem::take(&mut then.running) {
         done(&mut then, &operation.planned, false);
     }
@@ -28,8 +28,8 @@ pub fn forecast(picture: &Picture, most: usize) -> (Vec<Planned>, Picture, Vec<B
 }
 
 /// The operation was carried out.
-fn done(picture: &mut Picture, step: &Planned, balances: bool) {
-    let Some(range) = picture.ranges.get_mut(&step.group.0) else {
+fn done(cluster_state: &mut ClusterState, step: &Planned, balances: bool) {
+    let Some(range) = cluster_state.ranges.get_mut(&step.group.0) else {
         return;
     };
     let (comes, goes) = step.kind.changes(step.node);

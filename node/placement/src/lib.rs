@@ -1,12 +1,12 @@
 //! Where replicas and leaders belong: decided by whoever leads the meta group, carried out by the leaders of the ranges
 //! (`ranges/replicate.rs`).
 //!
-//! `plan`, `orders` and `explain` are pure functions of a [`Picture`]. The command line asks any node for the picture and calls the same
+//! `plan`, `orders` and `explain` are pure functions of a [`ClusterState`]. The command line asks any node for the picture and calls the same
 //! functions, so that a dry run, an explanation and what is done cannot differ.
 //!
 //! Replicas that a range lacks are no matter of this room: the range's own leader adds them, without waiting for anybody.
 
-mod board;
+pub mod cluster_state;
 pub mod compose;
 pub mod explain;
 mod forecast;
@@ -14,9 +14,9 @@ pub mod health;
 mod lost;
 mod merge;
 pub mod orders;
-pub mod picture;
 pub mod plan;
 pub mod planner;
+mod planning;
 pub mod redundancy;
 mod replica_count;
 mod score;
@@ -26,9 +26,9 @@ pub mod testing;
 pub mod usage;
 pub mod words;
 
+pub use cluster_state::{ClusterState, Health, Node, Range};
 pub use explain::{explain_node, explain_range};
 pub use forecast::forecast;
-pub use picture::{Health, Node, Picture, Range};
 pub use plan::{Blocked, Plan, plan};
 pub use replica_count::wanted;
 

@@ -1,7 +1,7 @@
 //! Advice for ranges that still have a replica on a node that `flotilla debug recover` declared lost. Such a node must never be started
 //! again, so the usual advice for a node that is down would be wrong.
 
-use crate::picture::{Health, Node, Picture};
+use crate::cluster_state::{ClusterState, Health, Node};
 use crate::words;
 use flotilla_meta::record;
 use std::collections::BTreeSet;
@@ -37,23 +37,24 @@ pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Op
 }
 
 /// Returns the advice for these ranges, or `usual` if none of them has a replica on a node that was declared lost.
-pub(crate) fn advice_or(picture: &Picture, ranges: &[u64], usual: &str) -> String {
-    let ranges = ranges.iter().filter_map(|id| picture.ranges.get(id));
+pub(crate) fn advice_or(cluster_state: &ClusterState, ranges: &[u64], usual: &str) -> String {
+    let ranges = ranges.iter().filter_map(|id| cluster_state.ranges.get(id));
     let homes = ranges.flat_map(|range| &range.homes);
-    advice(homes.filter_map(|id| Some((*id, picture.nodes.get(id)?)))).unwrap_or_else(|| usual.to_owned())
+    advice(homes.filter_map(|id| Some((*id, cluster_state.nodes.get(id)?))))
+        .unwrap_or_else(|| usual.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::orders::{Change, Order, Wish, weigh};
-    use crate::picture::{Health, Picture};
+    use crate::cluster_state::{ClusterState, Health};
+    use crate::orders::{AdminRequest, Change, NodeAction, weigh};
     use crate::plan::plan;
     use crate::testing::{cluster, put_down};
     use flotilla_meta::NodeState;
     use flotilla_meta::record::LOST_LABEL;
 
-    fn declare_lost(picture: &mut Picture, id: u64, health: Health) {
-        let node = picture.nodes.get_mut(&id).unwrap();
+    fn declare_lost(cluster_state: &mut ClusterState, id: u64, health: Health) {
+        let node = cluster_state.nodes.get_mut(&id).unwrap();
         (node.state, node.health) = (NodeState::Leaving, health);
         node.labels
             .insert(LOST_LABEL.to_owned(), "debug-recover".to_owned());
@@ -62,32 +63,33 @@ mod tests {
     #[test]
     fn no_advice_is_to_start_or_keep_a_node_that_was_declared_lost() {
         for health in [Health::Silent(3), Health::Dead] {
-            let mut picture = cluster(4, 3); // range 4 is on nodes 1, 2 and 3
-            declare_lost(&mut picture, 1, health);
-            picture.nodes.get_mut(&4).unwrap().state = NodeState::Draining;
-            let blocked = plan(&picture).blocked;
+            let mut cluster_state = cluster(4, 3); // range 4 is on nodes 1, 2 and 3
+            declare_lost(&mut cluster_state, 1, health);
+            cluster_state.nodes.get_mut(&4).unwrap().state = NodeState::Draining;
+            let blocked = plan(&cluster_state).blocked;
             let why = &blocked.iter().find(|blocked| blocked.range == 4).unwrap().why;
             assert!(why.ends_with(": add a node"), "{why}");
-            let hint = |picture: &Picture, order| weigh(picture, &order).unwrap_err().hint.unwrap();
-            let order = |node, wish| Order::Node { node, wish };
-            assert!(hint(&picture, order(2, Wish::Drain)).contains("declared node 1 lost"));
-            assert!(hint(&picture, order(1, Wish::Stay)).contains("unused id"));
+            let hint =
+                |cluster_state: &ClusterState, order| weigh(cluster_state, &order).unwrap_err().hint.unwrap();
+            let order = |node, action| AdminRequest::Node { node, action };
+            assert!(hint(&cluster_state, order(2, NodeAction::Drain)).contains("declared node 1 lost"));
+            assert!(hint(&cluster_state, order(1, NodeAction::Stay)).contains("unused id"));
 
-            let mut picture = cluster(7, 3); // range 5 is on nodes 1, 6 and 7
-            declare_lost(&mut picture, 1, health);
-            put_down(&mut picture, 6);
-            let blocked = plan(&picture).blocked;
+            let mut cluster_state = cluster(7, 3); // range 5 is on nodes 1, 6 and 7
+            declare_lost(&mut cluster_state, 1, health);
+            put_down(&mut cluster_state, 6);
+            let blocked = plan(&cluster_state).blocked;
             let why = &blocked.iter().find(|blocked| blocked.range == 5).unwrap().why;
             assert!(
                 why.contains("declared node 1 lost. Only node 6 can be started"),
                 "{why}"
             );
-            let order = Order::Range {
+            let order = AdminRequest::Range {
                 range: 5,
                 change: Change::Add { to: None },
                 generation: None,
             };
-            assert!(hint(&picture, order).contains("declared node 1 lost"));
+            assert!(hint(&cluster_state, order).contains("declared node 1 lost"));
         }
     }
 }

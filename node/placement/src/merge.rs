@@ -1,7 +1,7 @@
 //! Which neighbours become one range again: those that hold little and are hardly used, for long. A cluster keeps as many ranges as it
 //! began with, and some for each node: they are there to spread the load that comes.
 
-use crate::picture::{Picture, Range};
+use crate::cluster_state::{ClusterState, Range};
 use flotilla_meta::{OperationKind, Planned};
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -22,41 +22,41 @@ pub(crate) struct Cold(BTreeMap<u64, (u64, Instant)>);
 
 impl Cold {
     /// The next merge, if one is due. Call it with every picture.
-    pub(crate) fn next(&mut self, picture: &Picture, now: Instant) -> Option<Planned> {
-        let could: BTreeMap<u64, u64> = candidates(picture).collect();
+    pub(crate) fn next(&mut self, cluster_state: &ClusterState, now: Instant) -> Option<Planned> {
+        let could: BTreeMap<u64, u64> = candidates(cluster_state).collect();
         self.0.retain(|left, (right, _)| could.get(left) == Some(right));
         for (left, right) in could {
             self.0.entry(left).or_insert((right, now));
         }
-        let serving = picture.nodes.values().filter(|node| node.state.serves());
-        let least = (picture.settings.ranges as usize).max(PER_NODE * serving.count());
-        let is_busy = !picture.running.is_empty() || picture.settings.is_paused;
-        if is_busy || picture.settings.ranges == 0 || count(picture) <= least {
+        let serving = cluster_state.nodes.values().filter(|node| node.state.serves());
+        let least = (cluster_state.settings.ranges as usize).max(PER_NODE * serving.count());
+        let is_busy = !cluster_state.running.is_empty() || cluster_state.settings.is_paused;
+        if is_busy || cluster_state.settings.ranges == 0 || count(cluster_state) <= least {
             return None;
         }
         let due = self.0.iter().filter(|(_, (_, since))| now >= *since + COLD);
-        let size = |(left, (right, _)): &(&u64, &(u64, Instant))| bytes(picture, **left, *right);
+        let size = |(left, (right, _)): &(&u64, &(u64, Instant))| bytes(cluster_state, **left, *right);
         let (&left, &(right, _)) = due.min_by_key(size)?;
         // Each attempt holds up the keys of the right one: if this one fails, the next is not made soon.
         self.0.insert(left, (right, now));
-        Some(merge(picture, left, right))
+        Some(merge(cluster_state, left, right))
     }
 }
 
 /// All ranges with keys.
-pub(crate) fn count(picture: &Picture) -> usize {
-    let ranges = picture.ranges.keys();
+pub(crate) fn count(cluster_state: &ClusterState) -> usize {
+    let ranges = cluster_state.ranges.keys();
     ranges.filter(|id| GroupId(**id) != GroupId::META).count()
 }
 
-fn bytes(picture: &Picture, left: u64, right: u64) -> u64 {
-    picture.ranges[&left].bytes + picture.ranges[&right].bytes
+fn bytes(cluster_state: &ClusterState, left: u64, right: u64) -> u64 {
+    cluster_state.ranges[&left].bytes + cluster_state.ranges[&right].bytes
 }
 
 /// Neighbours that hold little, and are hardly used.
-fn candidates(picture: &Picture) -> impl Iterator<Item = (u64, u64)> {
-    let right_of = |range: &Range| Some((range.next?, picture.ranges.get(&range.next?)?));
-    let pairs = picture
+fn candidates(cluster_state: &ClusterState) -> impl Iterator<Item = (u64, u64)> {
+    let right_of = |range: &Range| Some((range.next?, cluster_state.ranges.get(&range.next?)?));
+    let pairs = cluster_state
         .ranges
         .iter()
         .filter_map(move |(id, left)| Some((*id, left, right_of(left)?)));
@@ -67,9 +67,9 @@ fn candidates(picture: &Picture) -> impl Iterator<Item = (u64, u64)> {
     })
 }
 
-fn merge(picture: &Picture, left: u64, right: u64) -> Planned {
-    let range = &picture.ranges[&right];
-    let (kib, count) = (bytes(picture, left, right) >> 10, count(picture));
+fn merge(cluster_state: &ClusterState, left: u64, right: u64) -> Planned {
+    let range = &cluster_state.ranges[&right];
+    let (kib, count) = (bytes(cluster_state, left, right) >> 10, count(cluster_state));
     Planned {
         kind: OperationKind::MergeRange { into: GroupId(left) },
         group: GroupId(right),
@@ -89,51 +89,56 @@ mod tests {
     use crate::tests::{cluster, with_equal};
 
     /// So many ranges in a row, all small and cold.
-    fn small(count: usize) -> Picture {
-        let mut picture = with_equal(cluster(&["a", "b", "c"]), count);
-        picture.settings.ranges = 16;
+    fn small(count: usize) -> ClusterState {
+        let mut cluster_state = with_equal(cluster(&["a", "b", "c"]), count);
+        cluster_state.settings.ranges = 16;
         let last = count as u64 + 1;
-        for (id, range) in picture.ranges.range_mut(2..) {
+        for (id, range) in cluster_state.ranges.range_mut(2..) {
             (range.bytes, range.requests) = (1 << 20, 1);
             range.next = (*id < last).then_some(*id + 1);
         }
-        picture
+        cluster_state
     }
 
     #[test]
     fn small_neighbours_merge_when_they_were_cold_for_long() {
         let (mut cold, begun) = (Cold::default(), Instant::now());
-        let mut picture = small(30);
-        picture.ranges.get_mut(&9).expect("a range").bytes = 5;
-        assert_eq!(cold.next(&picture, begun), None);
-        assert_eq!(cold.next(&picture, begun + COLD / 2), None);
-        let due = cold.next(&picture, begun + COLD).expect("it is time");
+        let mut cluster_state = small(30);
+        cluster_state.ranges.get_mut(&9).expect("a range").bytes = 5;
+        assert_eq!(cold.next(&cluster_state, begun), None);
+        assert_eq!(cold.next(&cluster_state, begun + COLD / 2), None);
+        let due = cold.next(&cluster_state, begun + COLD).expect("it is time");
         assert_eq!(
             (due.kind, due.group.0),
             (OperationKind::MergeRange { into: GroupId(8) }, 9)
         );
-        picture.ranges.get_mut(&9).expect("a range").requests = 50;
-        assert_ne!(cold.next(&picture, begun + COLD).map(|due| due.group.0), Some(9));
-        picture.ranges.get_mut(&9).expect("a range").requests = 0;
-        let again = cold.next(&picture, begun + COLD).map(|due| due.group.0);
+        cluster_state.ranges.get_mut(&9).expect("a range").requests = 50;
+        assert_ne!(
+            cold.next(&cluster_state, begun + COLD).map(|due| due.group.0),
+            Some(9)
+        );
+        cluster_state.ranges.get_mut(&9).expect("a range").requests = 0;
+        let again = cold.next(&cluster_state, begun + COLD).map(|due| due.group.0);
         assert_ne!(again, Some(9), "it was used a moment ago");
     }
 
     #[test]
     fn a_merge_that_failed_is_not_tried_again_at_once() {
-        let (mut cold, begun, picture) = (Cold::default(), Instant::now(), small(30));
-        cold.next(&picture, begun);
-        let first = cold.next(&picture, begun + COLD).expect("it is time");
-        let second = cold.next(&picture, begun + COLD).expect("others are due, too");
+        let (mut cold, begun, cluster_state) = (Cold::default(), Instant::now(), small(30));
+        cold.next(&cluster_state, begun);
+        let first = cold.next(&cluster_state, begun + COLD).expect("it is time");
+        let second = cold
+            .next(&cluster_state, begun + COLD)
+            .expect("others are due, too");
         assert_ne!(first.group, second.group);
     }
 
     #[test]
     fn a_cluster_keeps_what_it_began_with_and_merges_nothing_while_something_moves() {
-        let later = |picture: &Picture| {
+        let later = |cluster_state: &ClusterState| {
             let (mut cold, begun) = (Cold::default(), Instant::now());
-            cold.next(picture, begun);
-            cold.next(picture, begun + COLD).is_some()
+            cold.next(cluster_state, begun);
+            cold.next(cluster_state, begun + COLD).is_some()
         };
         assert!(!later(&small(24)));
         assert!(later(&small(25)));

@@ -9,12 +9,12 @@ mod rules;
 mod submit;
 mod unconditional;
 
-use crate::board::lacks;
-use crate::picture::{Health, Node, Picture, is_up};
+use crate::cluster_state::{ClusterState, Health, Node, is_up};
+use crate::planning::lacks;
 use crate::replica_count::{META_REPLICAS, USUAL_REPLICAS};
 use crate::words;
 use crate::words::counted;
-pub use error::{ErrorKind, OrderError};
+pub use error::{AdminError, ErrorKind};
 use flotilla_meta::{Command, JournalKind, NodeState, Refused, Settings};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ const BY_HAND: &str = "ordered by an operator";
 
 /// What an operator wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum AdminRequest {
     /// Replicas or the leader of a range move.
     Range {
         /// Its id.
@@ -47,7 +47,7 @@ pub enum Order {
         /// Its id.
         node: u64,
         /// What.
-        wish: Wish,
+        action: NodeAction,
     },
     /// Drains a node for a limited time, during which its replicas are not replaced.
     Maintain {
@@ -103,7 +103,7 @@ pub enum Change {
 
 /// What is to become of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum NodeAction {
     /// It leads nothing, so that it can be stopped for a while.
     Drain,
     /// It leads again.
@@ -139,25 +139,25 @@ impl Decision {
 }
 
 /// What an order leads to, or why it is refused and what to do about that.
-pub fn weigh(picture: &Picture, order: &Order) -> Result<Decision, OrderError> {
+pub fn weigh(cluster_state: &ClusterState, order: &AdminRequest) -> Result<Decision, AdminError> {
     match order {
-        Order::Range {
+        AdminRequest::Range {
             range,
             generation,
             change,
-        } => ranges::weigh(picture, *range, *generation, *change),
-        Order::Node { node, wish } => nodes::weigh(picture, *node, *wish),
-        Order::Maintain { node, duration } => nodes::maintain(picture, *node, *duration),
-        Order::Label { node, labels } => nodes::label(picture, *node, labels),
-        Order::Rules(rules) => rules::weigh(picture, rules),
+        } => ranges::weigh(cluster_state, *range, *generation, *change),
+        AdminRequest::Node { node, action } => nodes::weigh(cluster_state, *node, *action),
+        AdminRequest::Maintain { node, duration } => nodes::maintain(cluster_state, *node, *duration),
+        AdminRequest::Label { node, labels } => nodes::label(cluster_state, *node, labels),
+        AdminRequest::Rules(rules) => rules::weigh(cluster_state, rules),
     }
 }
 
 /// What puts it into the journal that an order was refused.
-pub fn refusal(picture: &Picture, order: &Order, why: &OrderError) -> Command {
+pub fn refusal(cluster_state: &ClusterState, order: &AdminRequest, why: &AdminError) -> Command {
     let to = |node: &Option<u64>| node.map_or("the best node".to_owned(), |node| format!("node {node}"));
     let (kind, what) = match order {
-        Order::Range { range, change, .. } => {
+        AdminRequest::Range { range, change, .. } => {
             let what = match change {
                 Change::Add { to: node } => format!("add-replica on {}", to(node)),
                 Change::Remove { from } => format!("remove-replica on node {from}"),
@@ -167,18 +167,24 @@ pub fn refusal(picture: &Picture, order: &Order, why: &OrderError) -> Command {
             };
             (JournalKind::Operation, format!("range {range}: {what}"))
         }
-        Order::Node { node, wish } => {
-            let wish = format!("{wish:?}").to_lowercase();
-            (JournalKind::Node, format!("node {node}: {wish}"))
+        AdminRequest::Node { node, action } => {
+            let action = format!("{action:?}").to_lowercase();
+            (JournalKind::Node, format!("node {node}: {action}"))
         }
-        Order::Maintain { node, .. } => (JournalKind::Node, format!("node {node}: drain for maintenance")),
-        Order::Label { node, .. } => (JournalKind::Node, format!("node {node}: other labels")),
-        Order::Rules(_) => (
+        AdminRequest::Maintain { node, .. } => {
+            (JournalKind::Node, format!("node {node}: drain for maintenance"))
+        }
+        AdminRequest::Label { node, .. } => (JournalKind::Node, format!("node {node}: other labels")),
+        AdminRequest::Rules(_) => (
             JournalKind::Settings,
-            format!("other rules than {}", picture.settings),
+            format!("other rules than {}", cluster_state.settings),
         ),
     };
-    let up = picture.nodes.keys().copied().filter(|node| is_up(picture, *node));
+    let up = cluster_state
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| is_up(cluster_state, *node));
     let hint = why.hint.as_ref().map(|hint| format!("; {hint}"));
     Command::Decline {
         kind,
@@ -188,8 +194,8 @@ pub fn refusal(picture: &Picture, order: &Order, why: &OrderError) -> Command {
 }
 
 /// The picture as it is once the meta group has done this, as far as nodes and rules go.
-pub fn after(picture: &Picture, command: &Command) -> Picture {
-    let mut then = picture.clone();
+pub fn after(cluster_state: &ClusterState, command: &Command) -> ClusterState {
+    let mut then = cluster_state.clone();
     match command {
         Command::SetNode { node, state, .. } => {
             then.nodes.entry(node.0).and_modify(|node| node.state = *state);
@@ -224,10 +230,10 @@ fn relabel(node: &mut Node, labels: &BTreeMap<String, Option<String>>) {
 }
 
 /// Replicas that a range should have, in a cluster with as many nodes.
-pub(crate) fn wanted(picture: &Picture, range: u64) -> usize {
-    let rule = usize::from(picture.settings.replicas);
-    let serving = picture.nodes.values().filter(|node| node.state.serves());
-    let serving = serving.filter(|node| lacks(node, &picture.settings).is_none());
+pub(crate) fn wanted(cluster_state: &ClusterState, range: u64) -> usize {
+    let rule = usize::from(cluster_state.settings.replicas);
+    let serving = cluster_state.nodes.values().filter(|node| node.state.serves());
+    let serving = serving.filter(|node| lacks(node, &cluster_state.settings).is_none());
     match GroupId(range) {
         GroupId::META if serving.count() >= META_REPLICAS => rule.max(META_REPLICAS),
         GroupId::META => rule.max(USUAL_REPLICAS),
@@ -241,8 +247,8 @@ pub fn is_majority(count: usize, of: usize) -> bool {
 }
 
 /// Whether the node's disk is nearly full.
-pub(crate) fn is_full(picture: &Picture, node: u64) -> bool {
-    picture.nodes.get(&node).is_some_and(Node::is_full)
+pub(crate) fn is_full(cluster_state: &ClusterState, node: u64) -> bool {
+    cluster_state.nodes.get(&node).is_some_and(Node::is_full)
 }
 
 /// Formats a duration in its two largest units: `45s`, `1m 30s`, `2h`.
@@ -257,15 +263,15 @@ pub fn spoken(duration: Duration) -> String {
     }
 }
 
-fn conflict(why: impl Into<String>) -> OrderError {
-    OrderError::new(ErrorKind::Conflict, why)
+fn conflict(why: impl Into<String>) -> AdminError {
+    AdminError::new(ErrorKind::Conflict, why)
 }
 
 /// A node of the cluster that did not leave.
-fn known(picture: &Picture, id: u64) -> Result<&Node, OrderError> {
-    match picture.nodes.get(&id) {
+fn known(cluster_state: &ClusterState, id: u64) -> Result<&Node, AdminError> {
+    match cluster_state.nodes.get(&id) {
         None => Err(
-            OrderError::new(ErrorKind::NotFound, format!("there is no node {id}"))
+            AdminError::new(ErrorKind::NotFound, format!("there is no node {id}"))
                 .hint("`flotilla node ls` lists them"),
         ),
         Some(node) if node.state == NodeState::Left => Err(conflict(Refused::Left { node: id }.to_string())),
@@ -274,11 +280,11 @@ fn known(picture: &Picture, id: u64) -> Result<&Node, OrderError> {
 }
 
 /// Who hears few nodes cannot judge what is safe.
-fn check_view(picture: &Picture) -> Result<(), OrderError> {
-    match &picture.hold[..] {
+fn check_view(cluster_state: &ClusterState) -> Result<(), AdminError> {
+    match &cluster_state.hold[..] {
         "" => Ok(()),
         hold => Err(
-            OrderError::new(ErrorKind::NotHealthy, format!("nothing is moved now: {hold}"))
+            AdminError::new(ErrorKind::NotHealthy, format!("nothing is moved now: {hold}"))
                 .hint("try again in a moment, or ask another node with --endpoints"),
         ),
     }
@@ -301,7 +307,7 @@ fn obstacle(settings: &Settings, id: u64, node: &Node) -> Option<String> {
 }
 
 /// Refuses what leaves fewer nodes for replicas than a range has.
-fn check_room(now: &Picture, then: &Picture) -> Result<(), OrderError> {
+fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError> {
     let rule = usize::from(then.settings.replicas);
     let data = now.ranges.iter().filter(|(id, _)| GroupId(**id) != GroupId::META);
     let most = data.map(|(_, range)| range.homes.len()).max().unwrap_or_default();

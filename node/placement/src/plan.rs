@@ -6,8 +6,8 @@
 pub(crate) mod even;
 pub(crate) mod repair;
 
-use crate::board::Board;
-use crate::picture::Picture;
+use crate::cluster_state::ClusterState;
+use crate::planning::PlanningState;
 use crate::words;
 use flotilla_meta::Planned;
 use serde::Serialize;
@@ -33,32 +33,38 @@ pub struct Blocked {
 }
 
 /// The next operations, from nothing but the picture.
-pub fn plan(picture: &Picture) -> Plan {
+pub fn plan(cluster_state: &ClusterState) -> Plan {
     let mut plan = Plan::default();
-    if !picture.hold.is_empty() {
+    if !cluster_state.hold.is_empty() {
         return plan;
     }
-    let mut board = Board::of(picture);
-    let are_begun = repair::repair(&mut board, &mut plan);
+    let mut planning = PlanningState::of(cluster_state);
+    let are_begun = repair::repair(&mut planning, &mut plan);
     plan.repairs = plan.steps.len();
-    if !picture.settings.is_paused {
+    if !cluster_state.settings.is_paused {
         if are_begun {
-            even::replicas(&mut board, &mut plan);
+            even::replicas(&mut planning, &mut plan);
         }
-        even::leaders(&mut board, &mut plan);
+        even::leaders(&mut planning, &mut plan);
     }
     plan
 }
 
 impl Plan {
     /// Adds a step, with what was known and why.
-    pub(crate) fn begin(&mut self, board: &mut Board<'_>, step: Planned, inputs: String, reason: String) {
+    pub(crate) fn begin(
+        &mut self,
+        planning: &mut PlanningState<'_>,
+        step: Planned,
+        inputs: String,
+        reason: String,
+    ) {
         let step = Planned {
             inputs: words::cut(inputs),
             reason: words::cut(reason),
             ..step
         };
-        board.begin(&step);
+        planning.begin(&step);
         self.steps.push(step);
     }
 

@@ -1,8 +1,8 @@
 //! Begins what the plan says, on the node that leads the meta group. It keeps nothing that another leader would need: the next one plans
 //! from the same map and the same operations.
 
+use crate::cluster_state::{ClusterState, Health, Rest};
 use crate::merge::{Cold, count};
-use crate::picture::{Health, Picture, Rest};
 use crate::plan::{Blocked, plan};
 use crate::{orders, words};
 use flotilla_meta::{
@@ -45,7 +45,7 @@ pub struct Planner<M> {
 
 /// What was begun, by range.
 #[derive(Default)]
-pub struct Begun {
+pub struct PlannerMemory {
     /// When replicas were moved, within the last hour.
     moves: BTreeMap<u64, VecDeque<Instant>>,
     /// When anything was begun to balance.
@@ -61,7 +61,7 @@ pub struct Begun {
     cold: Cold,
 }
 
-impl Begun {
+impl PlannerMemory {
     /// Forgets the moves and failures that no longer affect a plan.
     pub fn forget_old(&mut self, now: Instant) {
         self.moves.retain(|_, times| {
@@ -85,14 +85,18 @@ impl Begun {
     }
 
     /// A repair has failed if it is over, and the map does not show what it was to do.
-    fn count_failures(&mut self, picture: &Picture, now: Instant) {
-        let running: BTreeSet<u64> = picture.running.iter().map(|operation| operation.id).collect();
+    fn count_failures(&mut self, cluster_state: &ClusterState, now: Instant) {
+        let running: BTreeSet<u64> = cluster_state
+            .running
+            .iter()
+            .map(|operation| operation.id)
+            .collect();
         let (going_on, over) = std::mem::take(&mut self.repairs)
             .into_iter()
             .partition(|(id, _)| running.contains(id));
         self.repairs = going_on;
         for planned in BTreeMap::into_values(over) {
-            let range = picture.ranges.get(&planned.group.0);
+            let range = cluster_state.ranges.get(&planned.group.0);
             let has = |node: NodeId| range.is_some_and(|range| range.homes.contains(&node.0));
             if planned.kind.changes(planned.node).1.is_some_and(has) {
                 let (count, time) = self.failures.entry(planned.group.0).or_insert((0, now));
@@ -103,9 +107,9 @@ impl Begun {
 
     /// Marks ranges that are left alone, before the plan is made: they must not use up its limits. After each repair that failed the next
     /// one waits twice as long.
-    fn mark(&mut self, picture: &mut Picture, now: Instant) {
-        self.count_failures(picture, now);
-        for (id, range) in &mut picture.ranges {
+    fn mark(&mut self, cluster_state: &mut ClusterState, now: Instant) {
+        self.count_failures(cluster_state, now);
+        for (id, range) in &mut cluster_state.ranges {
             let moves = self.moves.get(id).map_or(0, VecDeque::len);
             range.moves = range.moves.max(moves as u32);
             let waits = |(count, seen): &(u32, Instant)| {
@@ -136,15 +140,15 @@ impl Begun {
     }
 
     /// Nodes that were to leave and have no replica any more, and how that is known. One that is there has said so itself.
-    fn gone(&mut self, picture: &Picture, now: Instant) -> Vec<(u64, String)> {
-        let nodes = picture.nodes.iter();
+    fn gone(&mut self, cluster_state: &ClusterState, now: Instant) -> Vec<(u64, String)> {
+        let nodes = cluster_state.nodes.iter();
         let empty: BTreeMap<_, _> = nodes
-            .filter(|(id, node)| node.state == NodeState::Leaving && is_empty(picture, **id))
+            .filter(|(id, node)| node.state == NodeState::Leaving && is_empty(cluster_state, **id))
             .collect();
         self.emptied.retain(|id, _| empty.contains_key(id));
         let gone = empty.into_iter().filter_map(|(id, node)| {
             let since = *self.emptied.entry(*id).or_insert(now);
-            let own = match picture.held.get(id) {
+            let own = match cluster_state.held.get(id) {
                 Some(0) => "it has dropped its own",
                 _ if node.health != Health::Live => "it is down",
                 _ if now - since < CLEAN_UP => return None,
@@ -161,23 +165,23 @@ impl<M: MetaGroup> Planner<M> {
     /// One round, at this time; `wall` is in milliseconds since 1970.
     pub async fn go_on(
         &self,
-        mut picture: Picture,
-        begun: &mut Begun,
+        mut cluster_state: ClusterState,
+        begun: &mut PlannerMemory,
         (now, wall): (Instant, u64),
     ) -> Result<(), Failed> {
-        self.end_what_is_over(&picture, begun, (now, wall)).await?;
+        self.end_what_is_over(&cluster_state, begun, (now, wall)).await?;
         begun.forget_old(now);
-        begun.mark(&mut picture, now);
-        if picture.settings.ranges == 0 {
-            let ranges = u32::try_from(count(&picture)).unwrap_or(u32::MAX);
+        begun.mark(&mut cluster_state, now);
+        if cluster_state.settings.ranges == 0 {
+            let ranges = u32::try_from(count(&cluster_state)).unwrap_or(u32::MAX);
             self.client.order(&Command::CountRanges(ranges)).await?;
         }
-        let mut plan = plan(&picture);
+        let mut plan = plan(&cluster_state);
         for entry in begun.newly_blocked(&plan.blocked, now) {
             self.client.order(&entry).await?;
         }
         if plan.steps.is_empty() {
-            plan.steps.extend(begun.cold.next(&picture, now));
+            plan.steps.extend(begun.cold.next(&cluster_state, now));
         }
         for (number, planned) in plan.steps.into_iter().enumerate() {
             let (group, kind) = (planned.group, planned.kind);
@@ -185,7 +189,9 @@ impl<M: MetaGroup> Planner<M> {
             if balances && begun.last.contains_key(&group.0) {
                 continue;
             }
-            let answer = self.order(&picture, &Command::Begin(planned.clone())).await?;
+            let answer = self
+                .order(&cluster_state, &Command::Begin(planned.clone()))
+                .await?;
             match answer {
                 Some(Answer::Begun(_)) if balances => {
                     begun.last.insert(group.0, now);
@@ -203,24 +209,25 @@ impl<M: MetaGroup> Planner<M> {
     /// Ends operations that cannot succeed, decommissions that are complete, and maintenance that is over.
     async fn end_what_is_over(
         &self,
-        picture: &Picture,
-        begun: &mut Begun,
+        cluster_state: &ClusterState,
+        begun: &mut PlannerMemory,
         (now, wall): (Instant, u64),
     ) -> Result<(), Failed> {
-        for operation in &picture.running {
-            if let Some(reason) = hopeless(picture, operation, wall) {
+        for operation in &cluster_state.running {
+            if let Some(reason) = hopeless(cluster_state, operation, wall) {
                 let (id, ending) = (operation.id, Ending::Failed);
-                self.order(picture, &Command::End { id, ending, reason }).await?;
+                self.order(cluster_state, &Command::End { id, ending, reason })
+                    .await?;
             }
         }
-        for (id, reason) in begun.gone(picture, now) {
+        for (id, reason) in begun.gone(cluster_state, now) {
             let (node, state) = (NodeId(id), NodeState::Left);
             let left = Command::SetNode { node, state, reason };
-            if self.order(picture, &left).await?.is_some() {
+            if self.order(cluster_state, &left).await?.is_some() {
                 tracing::info!(target: LOG_TARGET, node = id, "a node has left the cluster, and may be switched off");
             }
         }
-        for node in maintenance_to_check(picture) {
+        for node in maintenance_to_check(cluster_state) {
             // A failure must not hold up repairs, because the command is sent in every round.
             if let Err(why) = self.client.order(&Command::EndMaintenance { node }).await {
                 tracing::debug!(target: LOG_TARGET, %why, node = node.0, "the end of the maintenance is checked later");
@@ -232,10 +239,10 @@ impl<M: MetaGroup> Planner<M> {
 
     /// Sends `command` on the condition that `picture` still holds, if all nodes can enforce that. Returns
     /// `None` if the cluster has changed, in which case the next round plans again.
-    async fn order(&self, picture: &Picture, command: &Command) -> Result<Option<Answer>, Failed> {
+    async fn order(&self, cluster_state: &ClusterState, command: &Command) -> Result<Option<Answer>, Failed> {
         let answer = match self.client.enforces_conditions() {
             true => {
-                let conditional = command.only_if(orders::condition_for(picture, command));
+                let conditional = command.only_if(orders::condition_for(cluster_state, command));
                 self.client.order(&conditional).await?
             }
             false => self.client.order(command).await?,
@@ -258,15 +265,20 @@ impl<M: MetaGroup> Planner<M> {
 /// Returns the nodes for which to propose `Command::EndMaintenance`: the one whose maintenance ends first, and all that
 /// are overdue. Only the meta group's clock decides, and that clock only advances with entries. A command that comes too
 /// early does nothing but advance it.
-fn maintenance_to_check(picture: &Picture) -> Vec<NodeId> {
-    let first = picture.maintenance.values().min().copied().unwrap_or_default();
-    let ends = picture.maintenance.iter();
-    let due = ends.filter(|(_, end)| **end <= first.max(picture.meta_clock));
+fn maintenance_to_check(cluster_state: &ClusterState) -> Vec<NodeId> {
+    let first = cluster_state
+        .maintenance
+        .values()
+        .min()
+        .copied()
+        .unwrap_or_default();
+    let ends = cluster_state.maintenance.iter();
+    let due = ends.filter(|(_, end)| **end <= first.max(cluster_state.meta_clock));
     due.map(|(id, _)| NodeId(*id)).collect()
 }
 
 /// Why an operation is given up. A learner that it leaves behind is one too many, and goes.
-fn hopeless(picture: &Picture, operation: &Operation, wall: u64) -> Option<String> {
+fn hopeless(cluster_state: &ClusterState, operation: &Operation, wall: u64) -> Option<String> {
     if wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64 {
         return Some(format!(
             "nothing was heard of it for {} minutes",
@@ -278,7 +290,7 @@ fn hopeless(picture: &Picture, operation: &Operation, wall: u64) -> Option<Strin
         kind.changes(id).0.is_some(),
         kind == OperationKind::TransferLeader,
     );
-    let node = picture.nodes.get(&id.0).filter(|_| comes || leads)?;
+    let node = cluster_state.nodes.get(&id.0).filter(|_| comes || leads)?;
     match node.state {
         NodeState::Draining | NodeState::Leaving | NodeState::Left => {
             Some(format!("node {} is {}", id.0, node.state))
@@ -291,10 +303,14 @@ fn hopeless(picture: &Picture, operation: &Operation, wall: u64) -> Option<Strin
 }
 
 /// The node has no replica, and none is on its way there.
-fn is_empty(picture: &Picture, node: u64) -> bool {
-    let mut planned = picture.running.iter().map(|operation| &operation.planned);
+fn is_empty(cluster_state: &ClusterState, node: u64) -> bool {
+    let mut planned = cluster_state.running.iter().map(|operation| &operation.planned);
     let is_awaited = planned.any(|planned| planned.kind.changes(planned.node).0 == Some(NodeId(node)));
-    !is_awaited && !picture.ranges.values().any(|range| range.homes.contains(&node))
+    !is_awaited
+        && !cluster_state
+            .ranges
+            .values()
+            .any(|range| range.homes.contains(&node))
 }
 
 #[cfg(test)]

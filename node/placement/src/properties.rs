@@ -1,8 +1,8 @@
 //! What no plan may do, whatever the picture.
 
-use crate::board::{COMING_MAX, GOING_MAX, MOVES_MAX, SMALL_PER_REPLICA, TRANSFERS_MAX, cost};
-use crate::picture::{Health, Node, Picture, Range};
+use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::plan::{Plan, plan};
+use crate::planning::{COMING_MAX, GOING_MAX, MOVES_MAX, SMALL_PER_REPLICA, TRANSFERS_MAX, cost};
 use crate::tests::{cluster, running};
 use crate::{explain_node, explain_range, forecast};
 use flotilla_meta::{NodeState, Operation, OperationKind, Planned, Settings};
@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Asserts what always holds of a plan.
-pub(crate) fn check(picture: &Picture, plan: &Plan) {
-    let mut busy: BTreeSet<u64> = picture
+pub(crate) fn check(cluster_state: &ClusterState, plan: &Plan) {
+    let mut busy: BTreeSet<u64> = cluster_state
         .running
         .iter()
         .map(|other| other.planned.group.0)
@@ -20,25 +20,25 @@ pub(crate) fn check(picture: &Picture, plan: &Plan) {
     for step in &plan.steps {
         let range = step.group.0;
         assert!(busy.insert(range), "two operations in range {range}");
-        check_step(picture, step);
+        check_step(cluster_state, step);
     }
-    check_limits(picture, plan);
+    check_limits(cluster_state, plan);
 }
 
-fn is_live(picture: &Picture, node: u64) -> bool {
-    let node = picture.nodes.get(&node);
+fn is_live(cluster_state: &ClusterState, node: u64) -> bool {
+    let node = cluster_state.nodes.get(&node);
     node.is_some_and(|node| node.health == Health::Live)
 }
 
-fn check_step(picture: &Picture, step: &Planned) {
-    let (range, node) = (&picture.ranges[&step.group.0], step.node.0);
+fn check_step(cluster_state: &ClusterState, step: &Planned) {
+    let (range, node) = (&cluster_state.ranges[&step.group.0], step.node.0);
     let (comes, goes) = step.kind.changes(step.node);
     let before: BTreeSet<u64> = range.homes.iter().copied().collect();
     let mut after = before.clone();
     after.retain(|home| Some(NodeId(*home)) != goes);
     after.extend(comes.map(|node| node.0));
     for homes in [&before, &after] {
-        let live = homes.iter().filter(|home| is_live(picture, **home)).count();
+        let live = homes.iter().filter(|home| is_live(cluster_state, **home)).count();
         assert!(live * 2 > homes.len(), "{step:?} needs a majority: {range:?}");
     }
     assert!(
@@ -51,22 +51,22 @@ fn check_step(picture: &Picture, step: &Planned) {
         assert!(!text.is_empty() && text.len() < 1000, "{text}");
     }
     if step.kind == OperationKind::RemoveReplica {
-        let are_there = after.iter().all(|home| is_live(picture, *home));
+        let are_there = after.iter().all(|home| is_live(cluster_state, *home));
         assert!(
-            are_there || !is_live(picture, node),
+            are_there || !is_live(cluster_state, node),
             "a live replica goes while another may be lost: {step:?}"
         );
     } else {
-        check_host(picture, step);
+        check_host(cluster_state, step);
     }
 }
 
 /// Who gets something may have it.
-fn check_host(picture: &Picture, step: &Planned) {
-    let node = &picture.nodes[&step.node.0];
+fn check_host(cluster_state: &ClusterState, step: &Planned) {
+    let node = &cluster_state.nodes[&step.node.0];
     let is_fit = node.unfit.is_empty() && node.health == Health::Live && node.state == NodeState::Joined;
     assert!(is_fit, "{step:?} to {node:?}");
-    let mut required = picture.settings.require.iter();
+    let mut required = cluster_state.settings.require.iter();
     let has_labels = required.all(|(name, value)| node.labels.get(name) == Some(value));
     assert!(
         has_labels || step.kind == OperationKind::TransferLeader,
@@ -75,8 +75,8 @@ fn check_host(picture: &Picture, step: &Planned) {
 }
 
 /// What was under way before may be too much; what is new may not make it so.
-fn check_limits(picture: &Picture, plan: &Plan) {
-    let running = picture
+fn check_limits(cluster_state: &ClusterState, plan: &Plan) {
+    let running = cluster_state
         .running
         .iter()
         .map(|operation| (false, &operation.planned));
@@ -84,10 +84,10 @@ fn check_limits(picture: &Picture, plan: &Plan) {
     let mut counts: BTreeMap<(&str, u64), usize> = BTreeMap::new();
     for (is_new, step) in running.chain(new) {
         let (comes, goes) = step.kind.changes(step.node);
-        let goes = goes.filter(|node| is_live(picture, node.0));
+        let goes = goes.filter(|node| is_live(cluster_state, node.0));
         let is_move = step.kind.changes(step.node) != (None, None);
         let is_transfer = step.kind == OperationKind::TransferLeader;
-        let cost = cost(picture.ranges.get(&step.group.0));
+        let cost = cost(cluster_state.ranges.get(&step.group.0));
         let limits = [
             (
                 comes.map(|node| ("to a node", node.0)),
@@ -195,13 +195,15 @@ fn settings() -> impl Strategy<Value = Settings> {
     })
 }
 
-fn pictures() -> impl Strategy<Value = Picture> {
-    (nodes(), ranges(), operations(), settings()).prop_map(|(nodes, ranges, running, settings)| Picture {
-        nodes: (1..).zip(nodes).collect(),
-        ranges: (1..).zip(ranges).collect(),
-        running,
-        settings,
-        ..Picture::default()
+fn pictures() -> impl Strategy<Value = ClusterState> {
+    (nodes(), ranges(), operations(), settings()).prop_map(|(nodes, ranges, running, settings)| {
+        ClusterState {
+            nodes: (1..).zip(nodes).collect(),
+            ranges: (1..).zip(ranges).collect(),
+            running,
+            settings,
+            ..ClusterState::default()
+        }
     })
 }
 
@@ -209,15 +211,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn no_plan_breaks_a_majority_a_limit_or_a_rule(picture in pictures()) {
-        let found = plan(&picture);
-        check(&picture, &found);
-        prop_assert_eq!(found, plan(&picture), "equal pictures, equal plans");
+    fn no_plan_breaks_a_majority_a_limit_or_a_rule(cluster_state in pictures()) {
+        let found = plan(&cluster_state);
+        check(&cluster_state, &found);
+        prop_assert_eq!(found, plan(&cluster_state), "equal pictures, equal plans");
     }
 
     #[test]
-    fn every_plan_comes_to_an_end_and_never_has_two_replicas_on_one_node(picture in pictures()) {
-        let (steps, then, _) = forecast(&picture, 10_000);
+    fn every_plan_comes_to_an_end_and_never_has_two_replicas_on_one_node(cluster_state in pictures()) {
+        let (steps, then, _) = forecast(&cluster_state, 10_000);
         prop_assert!(steps.len() < 2000, "{} steps", steps.len());
         for range in then.ranges.values() {
             prop_assert!(range.homes.windows(2).all(|pair| pair[0] < pair[1]), "{:?}", range);
@@ -238,19 +240,19 @@ proptest! {
         noise in prop::collection::vec(prop::collection::vec(80..=120_u64, 60), 20),
     ) {
         let zones: Vec<String> = (0..nodes).map(|node| (node % zones).to_string()).collect();
-        let mut picture = cluster(&zones.iter().map(|zone| &zone[..]).collect::<Vec<_>>());
+        let mut cluster_state = cluster(&zones.iter().map(|zone| &zone[..]).collect::<Vec<_>>());
         for (id, (bytes, _)) in (2..).zip(&loads) {
             let homes: BTreeSet<u64> = (0..3).map(|at| (id + at) % nodes + 1).collect();
             let (homes, bytes) = (homes.into_iter().collect::<Vec<_>>(), *bytes);
-            picture.ranges.insert(id, Range { leader: Some(homes[0]), homes, bytes, ..Range::default() });
+            cluster_state.ranges.insert(id, Range { leader: Some(homes[0]), homes, bytes, ..Range::default() });
         }
         let mut gone: BTreeSet<(u64, u64, u64)> = BTreeSet::new();
         for (round, noise) in noise.into_iter().enumerate() {
-            for ((range, (_, requests)), noise) in picture.ranges.values_mut().zip(&loads).zip(noise) {
+            for ((range, (_, requests)), noise) in cluster_state.ranges.values_mut().zip(&loads).zip(noise) {
                 (range.requests, range.moves) = (requests * noise / 100, 0);
             }
-            let (steps, then, _) = forecast(&picture, 10_000);
-            picture = then;
+            let (steps, then, _) = forecast(&cluster_state, 10_000);
+            cluster_state = then;
             // At first it finds its balance.
             for step in steps.iter().filter(|_| round > 0) {
                 if let OperationKind::MoveReplica { from } = step.kind {
@@ -263,12 +265,12 @@ proptest! {
     }
 
     #[test]
-    fn everything_can_be_explained(picture in pictures()) {
-        for range in picture.ranges.keys() {
-            prop_assert!(explain_range(&picture, *range).is_some());
+    fn everything_can_be_explained(cluster_state in pictures()) {
+        for range in cluster_state.ranges.keys() {
+            prop_assert!(explain_range(&cluster_state, *range).is_some());
         }
-        for node in picture.nodes.keys() {
-            prop_assert!(explain_node(&picture, *node).is_some());
+        for node in cluster_state.nodes.keys() {
+            prop_assert!(explain_node(&cluster_state, *node).is_some());
         }
     }
 }

@@ -1,35 +1,35 @@
 //! Connects the picture with the verdict on health: gives orders and explanations their verdict, and tells `flotilla status` when missing
 //! replicas will be back. Pure.
 
+use crate::cluster_state::{answers, is_up};
 use crate::health::{
     Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Replicas, Response, Verdict, impairment, judge,
     zone_of,
 };
-use crate::picture::{answers, is_up};
 use crate::words::counted;
-use crate::{Health, Picture, Range, plan};
+use crate::{ClusterState, Health, Range, plan};
 use flotilla_meta::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the verdict for the picture's survey. The states of the nodes and the rules come from the picture, because an order is made
 /// conditional on those.
-pub(crate) fn verdict(picture: &Picture) -> Verdict {
-    let mut facts = picture
+pub(crate) fn verdict(cluster_state: &ClusterState) -> Verdict {
+    let mut facts = cluster_state
         .facts
         .as_deref()
         .cloned()
-        .unwrap_or_else(|| presumed_facts(picture));
-    for (id, node) in &picture.nodes {
+        .unwrap_or_else(|| presumed_facts(cluster_state));
+    for (id, node) in &cluster_state.nodes {
         facts.nodes.entry(*id).or_default().state = node.state;
     }
-    (facts.replicas, facts.is_confirmed) = (picture.settings.replicas, true);
+    (facts.replicas, facts.is_confirmed) = (cluster_state.settings.replicas, true);
     judge(facts)
 }
 
 /// Returns the ranges that would stop without each zone, judged by their placement alone. All nodes are presumed to
 /// work, so that a drain or an outage does not hide a lasting change.
-pub(crate) fn zone_dependence(picture: &Picture) -> BTreeMap<String, Vec<u64>> {
-    let mut ideal = picture.clone();
+pub(crate) fn zone_dependence(cluster_state: &ClusterState) -> BTreeMap<String, Vec<u64>> {
+    let mut ideal = cluster_state.clone();
     ideal.facts = None;
     ideal.nodes.retain(|_, node| node.state != NodeState::Left);
     for node in ideal.nodes.values_mut() {
@@ -42,21 +42,21 @@ pub(crate) fn zone_dependence(picture: &Picture) -> BTreeMap<String, Vec<u64>> {
 
 /// Returns the facts for a picture without a survey, such as that of a forecast. Live nodes are presumed to reach each other and to have
 /// caught up, and one of them is presumed to lead each range.
-fn presumed_facts(picture: &Picture) -> Facts {
-    let live: BTreeSet<u64> = picture
+fn presumed_facts(cluster_state: &ClusterState) -> Facts {
+    let live: BTreeSet<u64> = cluster_state
         .nodes
         .keys()
         .copied()
-        .filter(|id| is_up(picture, *id))
+        .filter(|id| is_up(cluster_state, *id))
         .collect();
-    let leader = |range: &Range| range.voters().find(|home| answers(picture, range, *home));
+    let leader = |range: &Range| range.voters().find(|home| answers(cluster_state, range, *home));
     let replicas = |range: &Range| Replicas {
         voters: range.voters().collect(),
         learners: range.learners.iter().copied().collect(),
         ..Replicas::default()
     };
-    let ranges = || picture.ranges.iter();
-    let nodes = picture.nodes.iter().map(|(&id, node)| {
+    let ranges = || cluster_state.ranges.iter();
+    let nodes = cluster_state.nodes.iter().map(|(&id, node)| {
         let led = ranges().filter(|(_, range)| leader(range) == Some(id));
         let barred = ranges().filter(|(_, range)| range.barred.contains(&id));
         let report = NodeReport {
@@ -67,7 +67,7 @@ fn presumed_facts(picture: &Picture) -> Facts {
             ..NodeReport::default()
         };
         let facts = NodeFacts {
-            zone: zone_of(&node.labels, &picture.settings),
+            zone: zone_of(&node.labels, &cluster_state.settings),
             response: if live.contains(&id) {
                 Response::Report(report)
             } else {
@@ -80,19 +80,19 @@ fn presumed_facts(picture: &Picture) -> Facts {
     Facts {
         nodes: nodes.collect(),
         ranges: RangeHomes::group(ranges().map(|(id, range)| (*id, range.homes.iter().copied().collect()))),
-        is_paused: picture.settings.is_paused,
+        is_paused: cluster_state.settings.is_paused,
         ..Facts::default()
     }
 }
 
 /// Says when the missing replicas will be back. Returns `None` if none is missing, or if no repair is needed or possible.
-pub fn outlook(picture: &Picture, verdict: &Verdict) -> Option<String> {
+pub fn outlook(cluster_state: &ClusterState, verdict: &Verdict) -> Option<String> {
     let (counts, mut down) = (verdict.counts(), verdict.nodes_down());
-    down.retain(|id| !picture.maintenance.contains_key(id));
-    if counts.short == 0 || counts.no_majority > 0 || !picture.hold.is_empty() {
+    down.retain(|id| !cluster_state.maintenance.contains_key(id));
+    if counts.short == 0 || counts.no_majority > 0 || !cluster_state.hold.is_empty() {
         return None;
     }
-    let running = picture.running.iter().map(|operation| &operation.planned);
+    let running = cluster_state.running.iter().map(|operation| &operation.planned);
     let coming = running.filter(|planned| planned.kind.changes(planned.node).0.is_some());
     if let count @ 1.. = coming.count() {
         return Some(format!(
@@ -100,11 +100,11 @@ pub fn outlook(picture: &Picture, verdict: &Verdict) -> Option<String> {
             counted(count, "new replica")
         ));
     }
-    let (mut then, mut seconds) = (picture.clone(), 0);
+    let (mut then, mut seconds) = (cluster_state.clone(), 0);
     for (_, node) in then.nodes.iter_mut().filter(|(id, _)| down.contains(id)) {
         seconds = seconds.max(match node.health {
-            Health::Live => picture.dead_after,
-            Health::Silent(silent) => picture.dead_after.saturating_sub(silent),
+            Health::Live => cluster_state.dead_after,
+            Health::Silent(silent) => cluster_state.dead_after.saturating_sub(silent),
             Health::Dead => 0,
         });
         node.health = Health::Dead;
@@ -121,15 +121,15 @@ pub fn outlook(picture: &Picture, verdict: &Verdict) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::orders::{Order, Wish, weigh};
+    use crate::orders::{AdminRequest, NodeAction, weigh};
     use crate::testing::{cluster, put_down};
     use flotilla_meta::fault::{Fault, described};
 
-    fn text(picture: &Picture) -> String {
-        let verdict = verdict(picture);
+    fn text(cluster_state: &ClusterState) -> String {
+        let verdict = verdict(cluster_state);
         let parts = [verdict.replicas_text()]
             .into_iter()
-            .chain(outlook(picture, &verdict));
+            .chain(outlook(cluster_state, &verdict));
         parts.collect::<Vec<_>>().join("; ")
     }
 
@@ -146,23 +146,23 @@ mod tests {
             text(&cluster(1, 1)),
             "4 ranges with 1 of 3 replicas; no node may stop"
         );
-        assert_eq!(text(&Picture::default()), "no range is known yet");
+        assert_eq!(text(&ClusterState::default()), "no range is known yet");
     }
 
     #[test]
     fn a_replica_on_a_full_disk_is_not_counted_on() {
-        let mut picture = cluster(3, 3);
-        picture.nodes.get_mut(&3).unwrap().unfit = described(Fault::FullDisk as u8);
+        let mut cluster_state = cluster(3, 3);
+        cluster_state.nodes.get_mut(&3).unwrap().unfit = described(Fault::FullDisk as u8);
         assert_eq!(
-            text(&picture),
+            text(&cluster_state),
             "4 ranges with 3 of 3 replicas; disk space is short on node 3; nodes 1, 2 must not stop"
         );
         let drain = |node| {
             weigh(
-                &picture,
-                &Order::Node {
+                &cluster_state,
+                &AdminRequest::Node {
                     node,
-                    wish: Wish::Drain,
+                    action: NodeAction::Drain,
                 },
             )
         };
@@ -173,27 +173,27 @@ mod tests {
 
     #[test]
     fn what_is_missing_and_who_must_stay_is_named() {
-        let mut picture = cluster(3, 3);
-        put_down(&mut picture, 3);
+        let mut cluster_state = cluster(3, 3);
+        put_down(&mut cluster_state, 3);
         assert_eq!(
-            text(&picture),
+            text(&cluster_state),
             "4 ranges with 2 of 3 replicas; node 3 is down; no node may stop; no other node can take what is missing (`flotilla balance plan`)"
         );
-        put_down(&mut picture, 2);
+        put_down(&mut cluster_state, 2);
         assert_eq!(
-            text(&picture),
+            text(&cluster_state),
             "4 ranges with 1 of 3 replicas; nodes 2, 3 are down; no majority in ranges 1 (the meta group), 2, 3, 4, 5"
         );
-        let mut picture = cluster(5, 3);
-        put_down(&mut picture, 5);
-        picture.dead_after = 300;
-        picture
+        let mut cluster_state = cluster(5, 3);
+        put_down(&mut cluster_state, 5);
+        cluster_state.dead_after = 300;
+        cluster_state
             .ranges
             .values_mut()
             .for_each(|range| range.homes = vec![1, 2, 3]);
-        picture.ranges.get_mut(&2).unwrap().homes = vec![1, 2, 5];
+        cluster_state.ranges.get_mut(&2).unwrap().homes = vec![1, 2, 5];
         assert_eq!(
-            text(&picture),
+            text(&cluster_state),
             "3 ranges with 3 of 3 replicas, 1 with 2; node 5 is down; nodes 1, 2 must not stop; what is not back in 291 s is replaced"
         );
     }

@@ -8,7 +8,7 @@
 //! less than 1 in 100,000). Only what is beyond that counts. So a step lowers the sum at the true loads, too, and is not taken back a
 //! moment later.
 
-use crate::picture::Range;
+use crate::cluster_state::Range;
 use flotilla_meta::limits::{NODES_MAX, REPLICAS_MAX, SPREAD_MAX};
 use std::ops::{AddAssign, SubAssign};
 

@@ -4,7 +4,7 @@
 //!
 //! With `FLOTILLA_BALANCE_CSV=FILE` the course of the large cluster is written down, and `docs/plots/balance.py` draws it.
 
-use crate::picture::{Health, Node, Picture, Range};
+use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::plan::even::MOVES_OF_A_RANGE_MAX;
 use crate::plan::{Plan, plan};
 use crate::properties::check;
@@ -74,7 +74,7 @@ struct World {
     dice: Dice,
     now: u64,
     /// As the scheduler sees it.
-    picture: Picture,
+    cluster_state: ClusterState,
     /// Requests per second that ranges really take, by id, and whether they become more and fewer.
     requests: Vec<u64>,
     wander: bool,
@@ -115,9 +115,9 @@ impl World {
     /// As a new cluster begins, with some load.
     fn new(seed: u64, ranges: u64) -> World {
         let mut dice = Dice(seed);
-        let mut picture = Picture {
+        let mut cluster_state = ClusterState {
             nodes: (1..=NODES).map(|id| (id, node(id))).collect(),
-            ..Picture::default()
+            ..ClusterState::default()
         };
         for id in 1..=ranges {
             let count = if id == 1 { 5 } else { 3 };
@@ -130,13 +130,13 @@ impl World {
                 bytes: dice.below(128 << 20),
                 ..Range::default()
             };
-            picture.ranges.insert(id, range);
+            cluster_state.ranges.insert(id, range);
         }
         World {
             now: 0,
             requests: (0..=ranges).map(|_| dice.below(200)).collect(),
             wander: true,
-            picture,
+            cluster_state,
             ends: BTreeMap::new(),
             begun: 0,
             silent: BTreeMap::new(),
@@ -149,7 +149,10 @@ impl World {
     }
 
     fn node(&mut self, id: u64) -> &mut Node {
-        self.picture.nodes.get_mut(&id).expect("nodes stay in the list")
+        self.cluster_state
+            .nodes
+            .get_mut(&id)
+            .expect("nodes stay in the list")
     }
 
     fn minute(&mut self) -> &mut Minute {
@@ -173,7 +176,7 @@ impl World {
             let begun = self.look();
             all += begun;
             let is_unclear = self.silent.values().any(|since| self.now < since + DEAD_AFTER);
-            let is_busy = begun > 0 || !self.picture.running.is_empty() || is_unclear;
+            let is_busy = begun > 0 || !self.cluster_state.running.is_empty() || is_unclear;
             self.now += if is_busy { BUSY } else { CALM };
         }
         all
@@ -184,18 +187,18 @@ impl World {
         self.end_operations();
         self.beat();
         self.measure();
-        let plan = plan(&self.picture);
-        check(&self.picture, &plan);
+        let plan = plan(&self.cluster_state);
+        check(&self.cluster_state, &plan);
         self.minute();
         self.begin(plan)
     }
 
     fn end_operations(&mut self) {
         let now = self.now;
-        let running = std::mem::take(&mut self.picture.running);
+        let running = std::mem::take(&mut self.cluster_state.running);
         let is_over = |operation: &Operation| self.ends[&operation.id] <= now;
         let (over, running): (Vec<_>, Vec<_>) = running.into_iter().partition(is_over);
-        self.picture.running = running;
+        self.cluster_state.running = running;
         for operation in over {
             self.end(&operation.planned);
         }
@@ -205,11 +208,11 @@ impl World {
     fn end(&mut self, planned: &Planned) {
         let Planned { kind, node, .. } = *planned;
         let (comes, goes) = kind.changes(node);
-        if goes != Some(node) && self.picture.nodes[&node.0].health != Health::Live {
+        if goes != Some(node) && self.cluster_state.nodes[&node.0].health != Health::Live {
             return;
         }
         let range = self
-            .picture
+            .cluster_state
             .ranges
             .get_mut(&planned.group.0)
             .expect("ranges stay");
@@ -232,25 +235,25 @@ impl World {
                 self.node(id).state = NodeState::Joined;
             }
         }
-        for (id, node) in &mut self.picture.nodes {
+        for (id, node) in &mut self.cluster_state.nodes {
             node.health = match self.silent.get(id).and_then(|since| now.checked_sub(*since)) {
                 None => Health::Live,
                 Some(silent) if silent < DEAD_AFTER => Health::Silent(silent),
                 Some(_) => Health::Dead,
             };
         }
-        let nodes = self.picture.nodes.iter();
+        let nodes = self.cluster_state.nodes.iter();
         let leads = nodes.filter(|(_, node)| node.health == Health::Live && node.state == NodeState::Joined);
         let leads: BTreeSet<u64> = leads.map(|(id, _)| *id).collect();
         let mut homes = BTreeSet::new();
-        for range in self.picture.ranges.values_mut() {
+        for range in self.cluster_state.ranges.values_mut() {
             let is_led = |leader: u64| leads.contains(&leader) && range.homes.contains(&leader);
             if !range.leader.is_some_and(is_led) {
                 range.leader = range.homes.iter().copied().find(|home| leads.contains(home));
             }
             homes.extend(range.homes.iter().copied());
         }
-        for (id, node) in &mut self.picture.nodes {
+        for (id, node) in &mut self.cluster_state.nodes {
             if node.state == NodeState::Leaving && !homes.contains(id) {
                 node.state = NodeState::Left;
             }
@@ -266,7 +269,7 @@ impl World {
         for moves in self.remembered.values_mut() {
             moves.retain(|when| when + HOUR > now);
         }
-        for (id, range) in &mut self.picture.ranges {
+        for (id, range) in &mut self.cluster_state.ranges {
             range.requests = self.requests[*id as usize] * (80 + self.dice.below(41)) / 100;
             range.moves = self.remembered.get(id).map_or(0, |moves| moves.len() as u32);
         }
@@ -278,7 +281,7 @@ impl World {
             let range = planned.group.0;
             let takes = match planned.kind {
                 OperationKind::TransferLeader => 1,
-                _ => 10 + self.picture.ranges[&range].bytes / (8 << 20),
+                _ => 10 + self.cluster_state.ranges[&range].bytes / (8 << 20),
             };
             let minute = self.minute();
             match planned.kind {
@@ -292,7 +295,7 @@ impl World {
             }
             self.begun += 1;
             self.ends.insert(self.begun, now + takes);
-            self.picture.running.push(Operation {
+            self.cluster_state.running.push(Operation {
                 id: self.begun,
                 planned,
                 state: OperationState::Running,
@@ -306,7 +309,7 @@ impl World {
 
     /// Something happens, to a node that is not the last but one of its zone.
     fn cause(&mut self, event: Event) {
-        let nodes = self.picture.nodes.iter();
+        let nodes = self.cluster_state.nodes.iter();
         let well = nodes.filter(|(_, node)| node.state == NodeState::Joined && node.health == Health::Live);
         let mut zones: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
         for (id, node) in well {
@@ -333,8 +336,8 @@ impl World {
                 self.later.push((now + 3 * MINUTE, chosen));
             }
             Event::Arrival => {
-                let id = self.picture.nodes.len() as u64 + 1;
-                self.picture.nodes.insert(id, node(id));
+                let id = self.cluster_state.nodes.len() as u64 + 1;
+                self.cluster_state.nodes.insert(id, node(id));
             }
             Event::Farewell => self.node(chosen).state = NodeState::Leaving,
             Event::Move => {
@@ -354,10 +357,10 @@ impl World {
 
     /// By what part the node that has most is above the average: of replicas in its zone, and of ranges that nodes lead.
     fn imbalance(&self) -> (f64, f64) {
-        let nodes = self.picture.nodes.iter();
+        let nodes = self.cluster_state.nodes.iter();
         let well = nodes.filter(|(_, node)| node.state == NodeState::Joined && node.health == Health::Live);
         let mut counts: BTreeMap<u64, (u64, u64)> = well.map(|(id, _)| (*id, (0, 0))).collect();
-        for range in self.picture.ranges.values() {
+        for range in self.cluster_state.ranges.values() {
             for home in &range.homes {
                 counts.entry(*home).and_modify(|(replicas, _)| *replicas += 1);
             }
@@ -366,7 +369,7 @@ impl World {
         }
         let mut zones: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
         for (id, (replicas, _)) in &counts {
-            let zone = &self.picture.nodes[id].labels["zone"];
+            let zone = &self.cluster_state.nodes[id].labels["zone"];
             zones.entry(zone).or_default().push(*replicas);
         }
         let replicas = zones.into_values().map(|zone| excess(&zone));
@@ -413,20 +416,20 @@ fn settle(world: &mut World) {
         .sum();
     // Now and then one of 60 measurements tells what none before it did.
     assert!(begun <= 3, "{begun} operations in an hour of peace");
-    let found = verdict(&world.picture);
+    let found = verdict(&world.cluster_state);
     assert!(
         found.counts().short == 0 && found.spare() > 0,
         "{}",
         found.replicas_text()
     );
-    for (id, range) in world.picture.ranges.iter().filter(|(id, _)| **id > 1) {
+    for (id, range) in world.cluster_state.ranges.iter().filter(|(id, _)| **id > 1) {
         let zones = range
             .homes
             .iter()
-            .map(|home| &world.picture.nodes[home].labels["zone"]);
+            .map(|home| &world.cluster_state.nodes[home].labels["zone"]);
         assert_eq!(zones.collect::<BTreeSet<_>>().len(), 3, "range {id}: {range:?}");
     }
-    let states = world.picture.nodes.values().map(|node| node.state);
+    let states = world.cluster_state.nodes.values().map(|node| node.state);
     assert!(
         states
             .clone()

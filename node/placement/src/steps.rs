@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A newcomer that was not heard for so long is given up, and another one chosen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const LEARNER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What replicas are kept apart by, the first one first: the values of each node that may have some.
 pub type Places = BTreeMap<NodeId, Vec<Option<String>>>;
@@ -82,7 +82,7 @@ impl<'a> Group<'a> {
 
     fn is_lost(&self, id: ReplicaId) -> bool {
         let peer = self.status.peers.iter().find(|peer| peer.id == id);
-        peer.is_some_and(|peer| peer.silent > PATIENCE)
+        peer.is_some_and(|peer| peer.silent > LEARNER_TIMEOUT)
     }
 
     /// It will not catch up.
@@ -96,7 +96,7 @@ impl<'a> Group<'a> {
     }
 
     /// Who leads when this replica does not any more: the one that is nearest to the end of the log.
-    fn heir(&self) -> Option<ReplicaId> {
+    fn successor(&self) -> Option<ReplicaId> {
         let voters = self
             .status
             .peers
@@ -223,8 +223,8 @@ fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> St
         return Step::End(Ending::Failed, why.to_owned());
     }
     if old == group.status.id {
-        return match (group.heir(), learner) {
-            (Some(heir), _) => Step::HandOver(heir),
+        return match (group.successor(), learner) {
+            (Some(successor), _) => Step::HandOver(successor),
             (None, Some(learner)) => Step::Change(vec![MemberChange::Promote(learner)]),
             (None, None) => Step::End(
                 Ending::Failed,
@@ -416,7 +416,7 @@ mod tests {
         assert_eq!(step(&group(&[1], &[2, 3, 4])), promoted(&[2, 3]));
         assert_eq!(step(&group(&[1, 2, 3], &[4])), Step::Nobody);
         let mut status = group(&[1], &[2, 3, 4, 5]);
-        status.peers[3].silent = PATIENCE * 2;
+        status.peers[3].silent = LEARNER_TIMEOUT * 2;
         assert_eq!(step(&status), promoted(&[2, 3]));
     }
 
@@ -426,7 +426,7 @@ mod tests {
         status.peers[0].sending = Sending::Snapshot;
         let of_three = nodes(&[None; 3]);
         assert_eq!(complete(GroupId(7), &status, &of_three), Step::Wait);
-        status.peers[0].silent = PATIENCE * 2;
+        status.peers[0].silent = LEARNER_TIMEOUT * 2;
         assert_eq!(
             complete(GroupId(7), &status, &of_three),
             Step::Change(vec![MemberChange::Remove(ReplicaId(2))])
@@ -473,10 +473,10 @@ mod tests {
             let changes = match carry_out(&planned, &status, &nodes) {
                 Step::Add(node, _) => vec![MemberChange::Add(ReplicaId(node.0), node)],
                 Step::Change(changes) => changes,
-                Step::HandOver(heir) => {
-                    story.push(format!("{} leads", heir.0));
-                    (status.id, status.leader) = (heir, Some(heir));
-                    let others = status.membership.nodes.keys().filter(|id| **id != heir);
+                Step::HandOver(successor) => {
+                    story.push(format!("{} leads", successor.0));
+                    (status.id, status.leader) = (successor, Some(successor));
+                    let others = status.membership.nodes.keys().filter(|id| **id != successor);
                     status.peers = others.map(|id| peer(id.0)).collect();
                     continue;
                 }
@@ -562,7 +562,7 @@ mod tests {
     #[test]
     fn a_live_voter_stays_where_the_others_are_no_majority_any_more() {
         let mut status = group(&[1, 2, 3], &[]);
-        status.peers[1].silent = PATIENCE * 2;
+        status.peers[1].silent = LEARNER_TIMEOUT * 2;
         assert_eq!(
             played(OperationKind::RemoveReplica, 2, status.clone()).0,
             ["Failed"]

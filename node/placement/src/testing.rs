@@ -1,12 +1,12 @@
 //! Example clusters for the tests of this crate and of the command line.
 
+use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::health::*;
-use crate::picture::{Health, Node, Picture, Range};
 use flotilla_meta::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Nodes 1, 2, ... that are there, each in a zone of its own, and ranges 2 to 5 beside the meta group.
-pub fn cluster(nodes: u64, replicas: u64) -> Picture {
+pub fn cluster(nodes: u64, replicas: u64) -> ClusterState {
     let node = |id: u64| Node {
         state: NodeState::Joined,
         health: Health::Live,
@@ -27,15 +27,19 @@ pub fn cluster(nodes: u64, replicas: u64) -> Picture {
             },
         )
     };
-    Picture {
+    ClusterState {
         nodes: (1..=nodes).map(|id| (id, node(id))).collect(),
         ranges: (1..=5).map(range).collect(),
-        ..Picture::default()
+        ..ClusterState::default()
     }
 }
 
-pub fn put_down(picture: &mut Picture, node: u64) {
-    picture.nodes.get_mut(&node).expect("the node exists").health = Health::Silent(9);
+pub fn put_down(cluster_state: &mut ClusterState, node: u64) {
+    cluster_state
+        .nodes
+        .get_mut(&node)
+        .expect("the node exists")
+        .health = Health::Silent(9);
 }
 
 /// The true state of a cluster. The meta group is on the nodes of the first range, and the other ranges have the IDs from 2 on.

@@ -1,10 +1,10 @@
 //! The order of things, and what operators are told.
 
-use crate::board::{COMING_MAX, GOING_MAX};
+use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::compose::{add_usage, hold};
 use crate::explain::Outlook;
-use crate::picture::{Health, Node, Picture, Range};
 use crate::plan::{Plan, plan};
+use crate::planning::{COMING_MAX, GOING_MAX};
 use crate::properties::check;
 use crate::replica_count::wanted;
 use crate::usage::{Usage, Used};
@@ -15,21 +15,21 @@ use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// A cluster of live nodes, numbered from 1, in these zones.
-pub(crate) fn cluster(zones: &[&str]) -> Picture {
+pub(crate) fn cluster(zones: &[&str]) -> ClusterState {
     let node = |zone: &&str| Node {
         state: NodeState::Joined,
         health: Health::Live,
         unfit: String::new(),
         labels: BTreeMap::from([("zone".to_owned(), (*zone).to_owned())]),
     };
-    Picture {
+    ClusterState {
         nodes: (1..).zip(zones.iter().map(node)).collect(),
-        ..Picture::default()
+        ..ClusterState::default()
     }
 }
 
 /// With ranges from 2 on, each led by its first home.
-fn with(mut picture: Picture, ranges: &[&[u64]]) -> Picture {
+fn with(mut cluster_state: ClusterState, ranges: &[&[u64]]) -> ClusterState {
     for (id, homes) in (2..).zip(ranges) {
         let range = Range {
             generation: 7,
@@ -37,19 +37,19 @@ fn with(mut picture: Picture, ranges: &[&[u64]]) -> Picture {
             leader: homes.first().copied(),
             ..Range::default()
         };
-        picture.ranges.insert(id, range);
+        cluster_state.ranges.insert(id, range);
     }
-    picture
+    cluster_state
 }
 
 /// With so many ranges on nodes 1, 2 and 3.
-pub(crate) fn with_equal(picture: Picture, count: usize) -> Picture {
+pub(crate) fn with_equal(cluster_state: ClusterState, count: usize) -> ClusterState {
     let homes: &[u64] = &[1, 2, 3];
-    with(picture, &vec![homes; count])
+    with(cluster_state, &vec![homes; count])
 }
 
-fn node(picture: &mut Picture, id: u64) -> &mut Node {
-    picture.nodes.get_mut(&id).expect("it is there")
+fn node(cluster_state: &mut ClusterState, id: u64) -> &mut Node {
+    cluster_state.nodes.get_mut(&id).expect("it is there")
 }
 
 pub(crate) fn running(kind: OperationKind, range: u64, node: u64) -> Operation {
@@ -86,14 +86,14 @@ fn told(steps: &[Planned]) -> Vec<String> {
 }
 
 /// The steps, without those that only balance.
-fn repairs(picture: &Picture) -> Vec<String> {
-    let plan = plan(picture);
-    check(picture, &plan);
+fn repairs(cluster_state: &ClusterState) -> Vec<String> {
+    let plan = plan(cluster_state);
+    check(cluster_state, &plan);
     told(&plan.steps[..plan.repairs])
 }
 
-fn blocked(picture: &Picture) -> String {
-    let blocked = plan(picture).blocked;
+fn blocked(cluster_state: &ClusterState) -> String {
+    let blocked = plan(cluster_state).blocked;
     let told = blocked
         .iter()
         .map(|blocked| format!("{}: {}", blocked.range, blocked.why));
@@ -102,15 +102,15 @@ fn blocked(picture: &Picture) -> String {
 
 #[test]
 fn repairs_come_in_the_order_of_urgency() {
-    let mut picture = cluster(&["a", "b", "c", "a", "b", "c", "a", "b", "c", "d"]);
-    picture.settings.replicas = 3;
-    picture.settings.require = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
-    for (id, node) in &mut picture.nodes {
+    let mut cluster_state = cluster(&["a", "b", "c", "a", "b", "c", "a", "b", "c", "d"]);
+    cluster_state.settings.replicas = 3;
+    cluster_state.settings.require = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
+    for (id, node) in &mut cluster_state.nodes {
         let disk = if *id == 3 { "hdd" } else { "ssd" };
         node.labels.insert("disk".to_owned(), disk.to_owned());
     }
-    node(&mut picture, 1).health = Health::Dead;
-    node(&mut picture, 2).state = NodeState::Leaving;
+    node(&mut cluster_state, 1).health = Health::Dead;
+    node(&mut cluster_state, 2).state = NodeState::Leaving;
     let ranges: [&[u64]; 6] = [
         &[4, 7, 8],       // two in one zone
         &[4, 5, 6, 7],    // one too many
@@ -119,8 +119,8 @@ fn repairs_come_in_the_order_of_urgency() {
         &[1, 5, 6, 7, 8], // one lost, and one more may be
         &[1, 5, 6],       // one lost, and no other may be
     ];
-    let picture = with(picture, &ranges);
-    let order: Vec<String> = repairs(&picture)
+    let cluster_state = with(cluster_state, &ranges);
+    let order: Vec<String> = repairs(&cluster_state)
         .iter()
         .map(|step| step[..1].to_owned())
         .collect();
@@ -129,14 +129,14 @@ fn repairs_come_in_the_order_of_urgency() {
 
 #[test]
 fn a_replica_goes_where_the_others_are_not_and_then_where_least_is() {
-    let mut picture = with(cluster(&["a", "b", "c", "c", "c"]), &[&[1, 2, 3], &[1, 2, 4]]);
-    node(&mut picture, 3).health = Health::Dead;
-    assert_eq!(repairs(&picture), ["2: 3 -> 5"]);
-    node(&mut picture, 5).unfit = "its disk is nearly full".to_owned();
-    assert_eq!(repairs(&picture), ["2: 3 -> 4"]);
-    node(&mut picture, 4).state = NodeState::Draining;
-    assert_eq!(repairs(&picture), [""; 0]);
-    let why = blocked(&picture);
+    let mut cluster_state = with(cluster(&["a", "b", "c", "c", "c"]), &[&[1, 2, 3], &[1, 2, 4]]);
+    node(&mut cluster_state, 3).health = Health::Dead;
+    assert_eq!(repairs(&cluster_state), ["2: 3 -> 5"]);
+    node(&mut cluster_state, 5).unfit = "its disk is nearly full".to_owned();
+    assert_eq!(repairs(&cluster_state), ["2: 3 -> 4"]);
+    node(&mut cluster_state, 4).state = NodeState::Draining;
+    assert_eq!(repairs(&cluster_state), [""; 0]);
+    let why = blocked(&cluster_state);
     let words = [
         "start node 3 again",
         "node 4 is drained",
@@ -147,94 +147,94 @@ fn a_replica_goes_where_the_others_are_not_and_then_where_least_is() {
 
 #[test]
 fn a_silent_node_is_waited_for() {
-    let mut picture = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
-    node(&mut picture, 3).health = Health::Silent(100);
-    assert_eq!(plan(&picture), Plan::default());
+    let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
+    node(&mut cluster_state, 3).health = Health::Silent(100);
+    assert_eq!(plan(&cluster_state), Plan::default());
 }
 
 #[test]
 fn a_range_without_a_majority_is_left_alone_and_says_what_to_start() {
-    let mut picture = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
-    node(&mut picture, 1).health = Health::Dead;
-    node(&mut picture, 2).health = Health::Silent(9);
-    assert_eq!(repairs(&picture), [""; 0]);
+    let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
+    node(&mut cluster_state, 1).health = Health::Dead;
+    node(&mut cluster_state, 2).health = Health::Silent(9);
+    assert_eq!(repairs(&cluster_state), [""; 0]);
     assert!(
-        blocked(&picture).contains("Start nodes 1 and 2 again"),
+        blocked(&cluster_state).contains("Start nodes 1 and 2 again"),
         "{}",
-        blocked(&picture)
+        blocked(&cluster_state)
     );
 }
 
 #[test]
 fn no_live_replica_is_given_up_for_a_lost_one() {
-    let mut picture = with(cluster(&["a", "b", "c"]), &[&[1, 2, 3]]);
-    node(&mut picture, 3).health = Health::Dead;
-    node(&mut picture, 2).state = NodeState::Leaving;
+    let mut cluster_state = with(cluster(&["a", "b", "c"]), &[&[1, 2, 3]]);
+    node(&mut cluster_state, 3).health = Health::Dead;
+    node(&mut cluster_state, 2).state = NodeState::Leaving;
     assert_eq!(
-        repairs(&picture),
+        repairs(&cluster_state),
         ["2: -3"],
         "two replicas are enough for two nodes"
     );
-    let picture = with(picture, &[&[1, 2]]);
+    let cluster_state = with(cluster_state, &[&[1, 2]]);
     assert_eq!(
-        repairs(&picture),
+        repairs(&cluster_state),
         [""; 0],
         "node 3 may come back, and node 2 stays until then"
     );
     assert!(
-        blocked(&picture).contains("node 2 is leaving"),
+        blocked(&cluster_state).contains("node 2 is leaving"),
         "{}",
-        blocked(&picture)
+        blocked(&cluster_state)
     );
 }
 
 #[test]
 fn a_surplus_waits_until_it_is_clear_who_is_lost() {
-    let mut picture = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3, 4]]);
-    node(&mut picture, 4).health = Health::Silent(9);
-    assert_eq!(repairs(&picture), [""; 0]);
+    let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3, 4]]);
+    node(&mut cluster_state, 4).health = Health::Silent(9);
+    assert_eq!(repairs(&cluster_state), [""; 0]);
     assert!(
-        blocked(&picture).contains("until node 4 is there again"),
+        blocked(&cluster_state).contains("until node 4 is there again"),
         "{}",
-        blocked(&picture)
+        blocked(&cluster_state)
     );
-    node(&mut picture, 4).health = Health::Dead;
-    assert_eq!(repairs(&picture), ["2: -4"]);
+    node(&mut cluster_state, 4).health = Health::Dead;
+    assert_eq!(repairs(&cluster_state), ["2: -4"]);
 }
 
 #[test]
 fn nodes_that_leave_take_no_replica_along_that_others_could_have() {
-    let mut picture = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
-    node(&mut picture, 3).state = NodeState::Leaving;
-    assert_eq!(repairs(&picture), ["2: 3 -> 4"]);
-    node(&mut picture, 4).state = NodeState::Left;
-    assert_eq!(repairs(&picture), ["2: -3"]);
-    picture
+    let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
+    node(&mut cluster_state, 3).state = NodeState::Leaving;
+    assert_eq!(repairs(&cluster_state), ["2: 3 -> 4"]);
+    node(&mut cluster_state, 4).state = NodeState::Left;
+    assert_eq!(repairs(&cluster_state), ["2: -3"]);
+    cluster_state
         .nodes
         .values_mut()
         .for_each(|node| node.state = NodeState::Leaving);
-    assert_eq!(repairs(&picture), [""; 0], "there is nowhere to go");
+    assert_eq!(repairs(&cluster_state), [""; 0], "there is nowhere to go");
 }
 
 #[test]
 fn a_label_that_nobody_has_costs_no_replica() {
-    let mut picture = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
-    picture.settings.require = BTreeMap::from([("disk".to_owned(), "sdd".to_owned())]);
-    assert_eq!(plan(&picture).steps, []);
+    let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
+    cluster_state.settings.require = BTreeMap::from([("disk".to_owned(), "sdd".to_owned())]);
+    assert_eq!(plan(&cluster_state).steps, []);
     assert!(
-        blocked(&picture).contains("node 1 has no label disk=sdd"),
+        blocked(&cluster_state).contains("node 1 has no label disk=sdd"),
         "{}",
-        blocked(&picture)
+        blocked(&cluster_state)
     );
 }
 
 #[test]
 fn a_node_without_a_zone_is_no_better_place() {
-    let mut picture = with(cluster(&["a", "a", "b", "c"]), &[&[1, 2, 3]]);
-    node(&mut picture, 4).labels.clear();
-    assert_eq!(repairs(&picture), [""; 0]);
-    node(&mut picture, 4).labels = BTreeMap::from([("zone".to_owned(), "c".to_owned())]);
-    assert_eq!(repairs(&picture), ["2: 1 -> 4"]);
+    let mut cluster_state = with(cluster(&["a", "a", "b", "c"]), &[&[1, 2, 3]]);
+    node(&mut cluster_state, 4).labels.clear();
+    assert_eq!(repairs(&cluster_state), [""; 0]);
+    node(&mut cluster_state, 4).labels = BTreeMap::from([("zone".to_owned(), "c".to_owned())]);
+    assert_eq!(repairs(&cluster_state), ["2: 1 -> 4"]);
 }
 
 #[test]
@@ -251,18 +251,18 @@ fn the_meta_group_has_five_replicas_where_there_are_five_nodes() {
 }
 
 /// Twelve ranges on three nodes, and a fourth that is empty.
-fn uneven() -> Picture {
+fn uneven() -> ClusterState {
     with_equal(cluster(&["a", "a", "a", "a"]), 12)
 }
 
 #[test]
 fn a_new_node_gets_its_share_a_few_at_a_time() {
-    let picture = uneven();
-    let first = plan(&picture);
-    check(&picture, &first);
+    let cluster_state = uneven();
+    let first = plan(&cluster_state);
+    check(&cluster_state, &first);
     let moves = first.steps.iter().filter(|step| step.node == NodeId(4)).count();
     assert_eq!((moves, first.repairs), (COMING_MAX, 0));
-    let (_, then, left) = forecast(&picture, 1000);
+    let (_, then, left) = forecast(&cluster_state, 1000);
     assert_eq!(left, []);
     for id in 1..=4 {
         let found = explain_node(&then, id).unwrap();
@@ -272,11 +272,11 @@ fn a_new_node_gets_its_share_a_few_at_a_time() {
 
 #[test]
 fn what_is_under_way_counts_as_done_and_against_the_limits() {
-    let mut picture = uneven();
+    let mut cluster_state = uneven();
     let from = |node| OperationKind::MoveReplica { from: NodeId(node) };
-    picture.running = (2..5).map(|range| running(from(range - 1), range, 4)).collect();
-    let next = plan(&picture);
-    check(&picture, &next);
+    cluster_state.running = (2..5).map(|range| running(from(range - 1), range, 4)).collect();
+    let next = plan(&cluster_state);
+    check(&cluster_state, &next);
     assert_eq!(
         next.steps
             .iter()
@@ -295,20 +295,23 @@ fn what_is_under_way_counts_as_done_and_against_the_limits() {
 
 #[test]
 fn pausing_stops_what_only_balances() {
-    let mut picture = uneven();
-    picture.settings.is_paused = true;
-    assert_eq!(plan(&picture).steps, []);
-    node(&mut picture, 1).health = Health::Dead;
-    assert_eq!(plan(&picture).steps.len(), COMING_MAX);
-    picture.hold = "only 1 of 4 nodes was heard".to_owned();
-    assert_eq!(plan(&picture), Plan::default());
+    let mut cluster_state = uneven();
+    cluster_state.settings.is_paused = true;
+    assert_eq!(plan(&cluster_state).steps, []);
+    node(&mut cluster_state, 1).health = Health::Dead;
+    assert_eq!(plan(&cluster_state).steps.len(), COMING_MAX);
+    cluster_state.hold = "only 1 of 4 nodes was heard".to_owned();
+    assert_eq!(plan(&cluster_state), Plan::default());
 }
 
 #[test]
 fn a_range_that_was_moved_three_times_stays_and_is_reported() {
-    let mut picture = uneven();
-    picture.ranges.values_mut().for_each(|range| range.moves = 3);
-    let plan = plan(&picture);
+    let mut cluster_state = uneven();
+    cluster_state
+        .ranges
+        .values_mut()
+        .for_each(|range| range.moves = 3);
+    let plan = plan(&cluster_state);
     assert!(
         plan.steps
             .iter()
@@ -319,9 +322,9 @@ fn a_range_that_was_moved_three_times_stays_and_is_reported() {
         "{:?}",
         plan.blocked
     );
-    node(&mut picture, 1).health = Health::Dead;
+    node(&mut cluster_state, 1).health = Health::Dead;
     assert_eq!(
-        repairs(&picture).len(),
+        repairs(&cluster_state).len(),
         COMING_MAX,
         "what must be is done nevertheless"
     );
@@ -329,20 +332,20 @@ fn a_range_that_was_moved_three_times_stays_and_is_reported() {
 
 #[test]
 fn a_busy_leader_hands_over_to_a_node_that_may_lead() {
-    let mut picture = with_equal(cluster(&["a", "b", "c"]), 3);
-    picture
+    let mut cluster_state = with_equal(cluster(&["a", "b", "c"]), 3);
+    cluster_state
         .ranges
         .values_mut()
         .for_each(|range| range.requests = 1000);
-    node(&mut picture, 2).unfit = "its clock is wrong".to_owned();
-    assert_eq!(told(&plan(&picture).steps), ["2: 3 leads"]);
-    node(&mut picture, 3).state = NodeState::Draining;
-    assert_eq!(plan(&picture).steps, []);
+    node(&mut cluster_state, 2).unfit = "its clock is wrong".to_owned();
+    assert_eq!(told(&plan(&cluster_state).steps), ["2: 3 leads"]);
+    node(&mut cluster_state, 3).state = NodeState::Draining;
+    assert_eq!(plan(&cluster_state).steps, []);
 }
 
 /// Two nodes that lead so many ranges each, of which the first takes a fifth more requests, and one range more.
-fn busier(count: u64) -> Picture {
-    let mut picture = cluster(&["a", "b"]);
+fn busier(count: u64) -> ClusterState {
+    let mut cluster_state = cluster(&["a", "b"]);
     for id in 0..=count * 2 {
         let (leader, all) = match id {
             0 => (1, 100_000 * count),
@@ -355,9 +358,9 @@ fn busier(count: u64) -> Picture {
             requests: all / count,
             ..Range::default()
         };
-        picture.ranges.insert(id + 2, range);
+        cluster_state.ranges.insert(id + 2, range);
     }
-    picture
+    cluster_state
 }
 
 #[test]
@@ -368,30 +371,30 @@ fn a_fifth_more_requests_is_noise_for_few_ranges_and_not_for_many() {
 
 #[test]
 fn reasons_fit_into_the_journal_however_long_labels_are() {
-    let mut picture = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
-    for (id, node) in &mut picture.nodes {
+    let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
+    for (id, node) in &mut cluster_state.nodes {
         node.labels = BTreeMap::from([("zone".to_owned(), format!("{id}{}", "ö".repeat(2000)))]);
     }
-    node(&mut picture, 1).health = Health::Dead;
-    assert_eq!(repairs(&picture), ["2: 1 -> 4"]);
+    node(&mut cluster_state, 1).health = Health::Dead;
+    assert_eq!(repairs(&cluster_state), ["2: 1 -> 4"]);
 }
 
 #[test]
 fn a_forecast_says_what_a_farewell_leads_to() {
-    let mut picture = with(
+    let mut cluster_state = with(
         cluster(&["a", "b", "c", "a", "b", "c"]),
         &[&[1, 2, 3], &[4, 5, 6], &[1, 5, 6], &[4, 2, 3]],
     );
-    node(&mut picture, 3).state = NodeState::Leaving;
-    let (steps, then, left) = forecast(&picture, 100);
+    node(&mut cluster_state, 3).state = NodeState::Leaving;
+    let (steps, then, left) = forecast(&cluster_state, 100);
     assert_eq!(told(&steps[..2]), ["2: 3 -> 6", "5: 3 -> 6"]);
     assert_eq!((left, explain_node(&then, 3).unwrap().replicas), (vec![], 0));
-    assert_eq!(forecast(&picture, 1).0.len(), 1);
+    assert_eq!(forecast(&cluster_state, 1).0.len(), 1);
     for zone in [2, 5] {
-        node(&mut picture, zone).state = NodeState::Leaving;
+        node(&mut cluster_state, zone).state = NodeState::Leaving;
     }
-    node(&mut picture, 6).state = NodeState::Leaving;
-    let (_, then, left) = forecast(&picture, 100);
+    node(&mut cluster_state, 6).state = NodeState::Leaving;
+    let (_, then, left) = forecast(&cluster_state, 100);
     assert_eq!(left, []);
     assert!(
         then.ranges.values().all(|range| range.homes == [1, 4]),
@@ -401,12 +404,12 @@ fn a_forecast_says_what_a_farewell_leads_to() {
 
 #[test]
 fn a_range_says_why_it_is_where_it_is() {
-    let mut picture = with(
+    let mut cluster_state = with(
         cluster(&["a", "b", "c", "c", "a", "b"]),
         &[&[1, 2, 3], &[4, 5, 6]],
     );
-    node(&mut picture, 6).state = NodeState::Draining;
-    let told = explain_range(&picture, 2).unwrap();
+    node(&mut cluster_state, 6).state = NodeState::Draining;
+    let told = explain_range(&cluster_state, 2).unwrap();
     assert_eq!((told.wanted, told.live, told.leader), (3, 3, Some(1)));
     assert_eq!(told.next.state, Outlook::Settled);
     assert!(
@@ -422,37 +425,37 @@ fn a_range_says_why_it_is_where_it_is() {
         why(4)
     );
     assert!(why(6).contains("is drained"), "{}", why(6));
-    let next = |picture: &Picture, range| explain_range(picture, range).unwrap().next;
-    node(&mut picture, 3).health = Health::Silent(9);
-    assert_eq!(next(&picture, 2).why, "the replica on node 3 is down");
-    node(&mut picture, 3).health = Health::Dead;
-    assert_eq!(next(&picture, 2).state, Outlook::Planned);
-    picture.running = vec![running(OperationKind::MoveReplica { from: NodeId(3) }, 2, 4)];
-    let now = next(&picture, 2);
+    let next = |cluster_state: &ClusterState, range| explain_range(cluster_state, range).unwrap().next;
+    node(&mut cluster_state, 3).health = Health::Silent(9);
+    assert_eq!(next(&cluster_state, 2).why, "the replica on node 3 is down");
+    node(&mut cluster_state, 3).health = Health::Dead;
+    assert_eq!(next(&cluster_state, 2).state, Outlook::Planned);
+    cluster_state.running = vec![running(OperationKind::MoveReplica { from: NodeId(3) }, 2, 4)];
+    let now = next(&cluster_state, 2);
     assert_eq!(now.state, Outlook::Running);
     assert!(
         now.why.contains("moves to node 4") && now.why.contains("it catches up"),
         "{}",
         now.why
     );
-    picture.hold = "only 2 of 6 nodes were heard lately".to_owned();
-    assert_eq!(next(&picture, 3).state, Outlook::Blocked);
-    assert_eq!(explain_range(&picture, 99), None);
+    cluster_state.hold = "only 2 of 6 nodes were heard lately".to_owned();
+    assert_eq!(next(&cluster_state, 3).state, Outlook::Blocked);
+    assert_eq!(explain_range(&cluster_state, 99), None);
 }
 
 #[test]
 fn a_node_says_what_keeps_it_from_leaving() {
-    let mut picture = with_equal(cluster(&["a", "b", "c", "d"]), 6);
-    node(&mut picture, 3).state = NodeState::Leaving;
-    picture.settings.is_paused = true;
-    let told = explain_node(&picture, 3).unwrap();
+    let mut cluster_state = with_equal(cluster(&["a", "b", "c", "d"]), 6);
+    node(&mut cluster_state, 3).state = NodeState::Leaving;
+    cluster_state.settings.is_paused = true;
+    let told = explain_node(&cluster_state, 3).unwrap();
     assert!(told.outlook.contains("6 replicas must go"), "{}", told.outlook);
     let states = told.kept_by.iter().map(|kept| kept.next.state);
     let planned = [Outlook::Planned; GOING_MAX].into_iter();
     assert!(states.eq(planned.chain([Outlook::Waiting; 2])), "{told:?}");
-    node(&mut picture, 4).state = NodeState::Left;
-    node(&mut picture, 2).health = Health::Silent(3);
-    let told = explain_node(&picture, 3).unwrap();
+    node(&mut cluster_state, 4).state = NodeState::Left;
+    node(&mut cluster_state, 2).health = Health::Silent(3);
+    let told = explain_node(&cluster_state, 3).unwrap();
     assert!(
         told.kept_by
             .iter()
@@ -461,47 +464,47 @@ fn a_node_says_what_keeps_it_from_leaving() {
     );
 }
 
-fn range(picture: &mut Picture, id: u64) -> &mut Range {
-    picture.ranges.get_mut(&id).expect("it is there")
+fn range(cluster_state: &mut ClusterState, id: u64) -> &mut Range {
+    cluster_state.ranges.get_mut(&id).expect("it is there")
 }
 
 /// With the meta group on these nodes.
-fn with_meta(picture: Picture, homes: &[u64]) -> Picture {
-    let mut picture = with(picture, &[homes]);
-    let meta = picture.ranges.remove(&2).expect("just made");
-    picture.ranges.insert(1, meta);
-    picture
+fn with_meta(cluster_state: ClusterState, homes: &[u64]) -> ClusterState {
+    let mut cluster_state = with(cluster_state, &[homes]);
+    let meta = cluster_state.ranges.remove(&2).expect("just made");
+    cluster_state.ranges.insert(1, meta);
+    cluster_state
 }
 
 #[test]
 fn nodes_that_were_lost_and_replaced_hold_nothing_up() {
-    let mut picture = with(cluster(&["a"; 6]), &[&[1, 4, 5]]);
-    (1..=3).for_each(|id| node(&mut picture, id).health = Health::Dead);
-    assert_eq!(hold(&picture.nodes, &picture.ranges), "");
-    node(&mut picture, 4).health = Health::Silent(9);
-    assert!(hold(&picture.nodes, &picture.ranges).contains("only 2 of 4"));
+    let mut cluster_state = with(cluster(&["a"; 6]), &[&[1, 4, 5]]);
+    (1..=3).for_each(|id| node(&mut cluster_state, id).health = Health::Dead);
+    assert_eq!(hold(&cluster_state.nodes, &cluster_state.ranges), "");
+    node(&mut cluster_state, 4).health = Health::Silent(9);
+    assert!(hold(&cluster_state.nodes, &cluster_state.ranges).contains("only 2 of 4"));
 }
 
 #[test]
 fn a_lost_voter_makes_way_for_the_learner_that_is_there() {
-    let mut picture = with_meta(cluster(&["a"; 5]), &[1, 2, 4, 5]);
-    (3..=4).for_each(|id| node(&mut picture, id).health = Health::Dead);
-    assert_eq!(repairs(&picture), ["1: -4"]);
+    let mut cluster_state = with_meta(cluster(&["a"; 5]), &[1, 2, 4, 5]);
+    (3..=4).for_each(|id| node(&mut cluster_state, id).health = Health::Dead);
+    assert_eq!(repairs(&cluster_state), ["1: -4"]);
 }
 
 #[test]
 fn the_meta_group_counts_the_nodes_that_can_have_it_and_keeps_three_replicas() {
-    let mut picture = with_meta(cluster(&["a", "a", "a", "b", "b", "b"]), &[1, 2, 3, 4, 5]);
-    picture.settings.require = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
-    assert_eq!(forecast(&picture, 10).1.ranges[&1].homes, [1, 2, 3]);
+    let mut cluster_state = with_meta(cluster(&["a", "a", "a", "b", "b", "b"]), &[1, 2, 3, 4, 5]);
+    cluster_state.settings.require = BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
+    assert_eq!(forecast(&cluster_state, 10).1.ranges[&1].homes, [1, 2, 3]);
     assert_eq!([1, 3, 4].map(|nodes| wanted(GroupId::META, nodes, 1)), [1, 3, 3]);
 }
 
 #[test]
 fn a_learner_is_the_one_too_many_and_is_not_asked_to_lead() {
-    let mut picture = with(cluster(&["a"; 4]), &[&[1, 2, 3, 4], &[1, 2, 3]]);
-    range(&mut picture, 2).learners = vec![4];
-    assert_eq!(repairs(&picture), ["2: -4"]);
+    let mut cluster_state = with(cluster(&["a"; 4]), &[&[1, 2, 3, 4], &[1, 2, 3]]);
+    range(&mut cluster_state, 2).learners = vec![4];
+    assert_eq!(repairs(&cluster_state), ["2: -4"]);
     let mut two = with(cluster(&["a"; 2]), &[&[1_u64, 2][..]; 8]);
     two.ranges.values_mut().for_each(|range| range.learners = vec![2]);
     assert_eq!(plan(&two).steps, []);
@@ -509,37 +512,37 @@ fn a_learner_is_the_one_too_many_and_is_not_asked_to_lead() {
 
 #[test]
 fn a_barred_replica_is_replaced_where_another_node_can_have_it() {
-    let mut picture = with_equal(cluster(&["a"; 4]), 1);
-    range(&mut picture, 2).barred = vec![2];
-    assert_eq!(repairs(&picture), ["2: 2 -> 4"]);
-    picture.nodes.remove(&4);
-    assert!(blocked(&picture).contains("an audit has barred the replica on node 2"));
+    let mut cluster_state = with_equal(cluster(&["a"; 4]), 1);
+    range(&mut cluster_state, 2).barred = vec![2];
+    assert_eq!(repairs(&cluster_state), ["2: 2 -> 4"]);
+    cluster_state.nodes.remove(&4);
+    assert!(blocked(&cluster_state).contains("an audit has barred the replica on node 2"));
 }
 
 #[test]
 fn more_small_ranges_move_at_a_time() {
-    let mut picture = with_equal(cluster(&["a"; 4]), 100);
-    picture
+    let mut cluster_state = with_equal(cluster(&["a"; 4]), 100);
+    cluster_state
         .ranges
         .values_mut()
         .for_each(|range| range.bytes = 1 << 20);
-    node(&mut picture, 3).state = NodeState::Leaving;
-    assert_eq!(repairs(&picture).len(), 16);
+    node(&mut cluster_state, 3).state = NodeState::Leaving;
+    assert_eq!(repairs(&cluster_state).len(), 16);
 }
 
 #[test]
 fn a_move_names_the_nodes_that_it_did_not_choose() {
-    let mut picture = with(cluster(&["a", "b", "c", "c", "a", "c"]), &[&[1, 2, 3]]);
-    node(&mut picture, 3).health = Health::Dead;
-    node(&mut picture, 6).state = NodeState::Leaving;
-    let inputs = &plan(&picture).steps[0].inputs;
+    let mut cluster_state = with(cluster(&["a", "b", "c", "c", "a", "c"]), &[&[1, 2, 3]]);
+    node(&mut cluster_state, 3).health = Health::Dead;
+    node(&mut cluster_state, 6).state = NodeState::Leaving;
+    let inputs = &plan(&cluster_state).steps[0].inputs;
     let others = "alternatives: node 5 is nearer to the other replicas, node 6 is leaving the cluster";
     assert!(inputs.ends_with(others), "{inputs}");
 }
 
 #[test]
 fn moves_of_all_who_led_the_meta_group_count_together_and_roles_are_known() {
-    let mut picture = with_equal(cluster(&["a"; 3]), 1);
+    let mut cluster_state = with_equal(cluster(&["a"; 3]), 1);
     let moved = |count| Usage {
         moves: BTreeMap::from([(2, count)]),
         ..Usage::default()
@@ -560,12 +563,12 @@ fn moves_of_all_who_led_the_meta_group_count_together_and_roles_are_known() {
         ),
     ];
     add_usage(
-        &mut picture,
+        &mut cluster_state,
         &mut BTreeMap::new(),
         told,
         std::time::Instant::now(),
     );
-    let found = &picture.ranges[&2];
+    let found = &cluster_state.ranges[&2];
     assert_eq!(
         (found.moves, &found.learners[..], &found.barred[..]),
         (3, &[3][..], &[2][..])
@@ -574,18 +577,18 @@ fn moves_of_all_who_led_the_meta_group_count_together_and_roles_are_known() {
 
 #[test]
 fn a_node_that_joins_relieves_one_whose_disk_is_full() {
-    let mut picture = with_equal(cluster(&["a"; 4]), 16);
-    node(&mut picture, 3).unfit = described(Fault::FullDisk as u8);
-    let (_, end, _) = forecast(&picture, 1000);
+    let mut cluster_state = with_equal(cluster(&["a"; 4]), 16);
+    node(&mut cluster_state, 3).unfit = described(Fault::FullDisk as u8);
+    let (_, end, _) = forecast(&cluster_state, 1000);
     let held = end.ranges.values().filter(|range| range.homes.contains(&3));
     assert!(held.count() <= 13);
 }
 
 #[test]
 fn the_scheduler_does_not_hand_its_own_work_over() {
-    let mut picture = with_equal(cluster(&["a"; 3]), 8);
-    picture.ranges.insert(1, picture.ranges[&2].clone());
-    let (steps, end, _) = forecast(&picture, 1000);
+    let mut cluster_state = with_equal(cluster(&["a"; 3]), 8);
+    cluster_state.ranges.insert(1, cluster_state.ranges[&2].clone());
+    let (steps, end, _) = forecast(&cluster_state, 1000);
     assert!(!steps.is_empty());
     assert_eq!(end.ranges[&1].leader, Some(1));
 }

@@ -37,7 +37,7 @@ pub struct Used {
 
 /// A range as it was told over the last minutes. Requests jump, and to move ranges for a moment's load would help nobody.
 #[derive(Debug, Default)]
-pub struct Usual {
+pub struct AverageUsage {
     /// What was told last, but for requests, which are the average.
     pub(crate) used: Used,
     requests: f64,
@@ -45,7 +45,7 @@ pub struct Usual {
     told: Option<Instant>,
 }
 
-impl Usual {
+impl AverageUsage {
     /// It is used like this now. The first measurements all count alike.
     pub(crate) fn follow(&mut self, used: Used, now: Instant) {
         if self.told.replace(now).is_some_and(|told| now - told > OLD) {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn small_jumps_are_smoothed_too_and_what_is_old_does_not_count() {
-        let (mut usual, start) = (Usual::default(), Instant::now());
+        let (mut usual, start) = (AverageUsage::default(), Instant::now());
         let mut follow = |second, requests| {
             let used = Used {
                 requests,

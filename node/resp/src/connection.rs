@@ -6,7 +6,7 @@ mod pipeline;
 pub(crate) mod session;
 
 use crate::connection::session::Session;
-use crate::limits::{READ_BYTES, STALL_PATIENCE};
+use crate::limits::{READ_BYTES, STALL_TIMEOUT};
 use crate::node::{Client, Node};
 use bytes::Buf;
 use multiraft::{AnswerSink, Outcome};
@@ -223,7 +223,7 @@ impl Connection {
             // As long as commands are taken and carried out, a client that writes a long pipeline gets on.
             true => {
                 let last = self.answered.max(self.active).max(self.progressed);
-                last + options.write_timeout.min(STALL_PATIENCE)
+                last + options.write_timeout.min(STALL_TIMEOUT)
             }
             false => self.progressed + options.write_timeout,
         };

@@ -91,7 +91,7 @@ fn a_flush_whose_answer_is_lost_goes_on() {
 #[test]
 fn a_flush_whose_answer_is_lost_is_not_repeated_without_a_fence() {
     let mut rig = flushing(Duration::from_secs(60));
-    rig.service.set_rules(FENCING_LEVEL - 1);
+    rig.service.set_level(FENCING_LEVEL - 1);
     let reply = flushed(&mut rig, [Some(Outcome::Unknown), None]);
     assert!(reply.starts_with("-UNKNOWN "), "{reply}");
 }
@@ -138,7 +138,7 @@ fn take_all(rig: &mut Rig) -> String {
 fn a_transaction_whose_replies_are_too_long_changes_nothing() {
     for rules in [u16::MAX, 1] {
         let mut rig = Rig::new(RespOptions::default());
-        rig.service.set_rules(rules);
+        rig.service.set_level(rules);
         let reply = take_all(&mut rig);
         assert!(reply.starts_with("-EXECABORT "), "{reply}");
         assert!(reply.ends_with("nothing was changed\r\n"), "{reply}");
@@ -149,7 +149,7 @@ fn a_transaction_whose_replies_are_too_long_changes_nothing() {
 #[test]
 fn while_older_nodes_are_there_a_lost_reply_does_not_read_as_if_nothing_was_done() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_rules(1);
+    rig.service.set_level(1);
     rig.send("MULTI\r\n");
     for number in 0..40 {
         rig.send(&format!(

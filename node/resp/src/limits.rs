@@ -39,7 +39,7 @@ pub(crate) const NODE_BYTES_MAX: usize = 512 << 20;
 pub(crate) const CONNECTION_BYTES_MIN: usize = 1 << 20;
 /// A client that reads nothing for so long, while there is no room for more of its commands, is disconnected: it writes, and will
 /// not read before it has written all.
-pub(crate) const STALL_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replies are put into the buffer of the socket up to so many bytes, and one more.
 pub(crate) const OUTPUT_BYTES_SOFT: usize = 1 << 20;
 /// Bytes of keys in one look at some of a command's keys.

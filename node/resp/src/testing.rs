@@ -6,7 +6,7 @@ use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::SCAN_EXAMINED_MAX;
 use flotilla_kv::{
-    Answer, Applier, Command, Expiring, Failure, Inherited, KeyCommand, Look, Query, Scan, Slice, Span,
+    Answer, Applier, Command, Expiring, Failure, Inherited, KeyCommand, MultiGet, Query, Scan, Slice, Span,
     State, StringCommand, evaluate_within,
 };
 use flotilla_service::{Kind, RangeRoute, Request, Service, Target};
@@ -78,7 +78,7 @@ impl MemoryService {
     }
 
     /// From now on there are nodes that have only these rules.
-    pub fn set_rules(&self, rules: u16) {
+    pub fn set_level(&self, rules: u16) {
         self.rules.store(rules, Ordering::Relaxed);
     }
 
@@ -171,7 +171,7 @@ impl MemoryService {
             start: &range.start,
             end: range.end.as_deref(),
         };
-        let is_new = Look::decode(&request.payload).is_ok() || Expiring::decode(&request.payload).is_ok();
+        let is_new = MultiGet::decode(&request.payload).is_ok() || Expiring::decode(&request.payload).is_ok();
         if self.is_old.load(Ordering::Relaxed) && is_new {
             return Outcome::Answered(Answer::Failed(Failure::Undecodable).encode());
         }

@@ -89,7 +89,7 @@ const RIGHT: GroupId = GroupId(3);
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_rules(EXEC_LEVEL - 1); // each goes for itself
+    rig.service.set_level(EXEC_LEVEL - 1); // each goes for itself
     rig.service.hold();
     assert_eq!(rig.send("SET a 1\nGET a\nGET z\nSET a 2\nGET a\n"), "");
     assert_eq!(
@@ -615,7 +615,7 @@ fn keys_that_must_be_together_are_named() {
 #[test]
 fn commands_that_older_nodes_do_not_know_wait_for_them() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_rules(1);
+    rig.service.set_level(1);
     for command in ["SETBIT a 1 1", "COPY {a}1 {a}2", "BITOP NOT {a}1 {a}2"] {
         assert!(
             rig.send(&format!("{command}\n"))

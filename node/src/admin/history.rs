@@ -27,7 +27,7 @@ const MARKS: usize = 12;
 const ASKED_MAX: usize = 512;
 
 /// See the module.
-pub(crate) struct Past {
+pub(crate) struct History {
     /// The oldest first.
     pub(super) marks: VecDeque<Mark>,
     /// The most entries that each other node lacks of a range that is led here.
@@ -46,9 +46,9 @@ pub(crate) struct Past {
     pub(super) meter: TrafficMeter,
 }
 
-impl Default for Past {
-    fn default() -> Past {
-        Past {
+impl Default for History {
+    fn default() -> History {
+        History {
             marks: VecDeque::new(),
             behind: BTreeMap::new(),
             disk_bytes: 0,
@@ -64,7 +64,7 @@ impl Default for Past {
 
 impl Overview {
     /// Runs until it is dropped.
-    pub(crate) async fn keep_past(self: Arc<Self>) {
+    pub(crate) async fn keep_history(self: Arc<Self>) {
         tokio::join!(
             self.each_second(),
             self.each_look(),
@@ -73,8 +73,8 @@ impl Overview {
         );
     }
 
-    pub(super) fn past(&self) -> MutexGuard<'_, Past> {
-        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn each_second(&self) {
@@ -102,11 +102,11 @@ impl Overview {
         let mut interval = every(LOOK);
         loop {
             interval.tick().await;
-            self.past().meter.sample(Instant::now(), self.metrics.tally());
+            self.history().meter.sample(Instant::now(), self.metrics.tally());
             let traffic = self.cluster_traffic().await;
-            let mut past = self.past();
-            past.minutes_curve.add(wall_clock(), traffic);
-            past.hours_curve.add(wall_clock(), traffic);
+            let mut history = self.history();
+            history.minutes_curve.add(wall_clock(), traffic);
+            history.hours_curve.add(wall_clock(), traffic);
         }
     }
 
@@ -125,14 +125,14 @@ impl Overview {
             })
         };
         let spans: Vec<Span> = self.view.routes().descriptors().filter_map(span).collect();
-        let mut past = self.past();
-        if past.marks.len() == MARKS {
-            past.marks.pop_front();
+        let mut history = self.history();
+        if history.marks.len() == MARKS {
+            history.marks.pop_front();
         }
-        past.marks.push_back(mark);
-        past.behind = behind;
-        past.minutes.add(wall_clock(), &spans);
-        past.hours.add(wall_clock(), &spans);
+        history.marks.push_back(mark);
+        history.behind = behind;
+        history.minutes.add(wall_clock(), &spans);
+        history.hours.add(wall_clock(), &spans);
     }
 
     /// One look at a time, and not for whoever asks: a file system may hang.
@@ -145,21 +145,24 @@ impl Overview {
                 let disk = rustix::fs::statvfs(&this.options.data_dir);
                 let failures = this.health.report(Kind::Ready).failures;
                 let failed = failures.iter().filter(|(name, _)| *name == "data");
-                let mut past = this.past();
+                let mut history = this.history();
                 // Without what is reserved for others, so that it is as full as `df` says.
                 let blocks = |disk: &StatVfs| {
                     disk.f_blocks
                         .saturating_sub(disk.f_bfree)
                         .saturating_add(disk.f_bavail)
                 };
-                past.disk_bytes = disk.map_or(0, |disk| blocks(&disk).saturating_mul(disk.f_frsize));
+                history.disk_bytes = disk.map_or(0, |disk| blocks(&disk).saturating_mul(disk.f_frsize));
                 let before = std::mem::replace(
-                    &mut past.failed_checks,
+                    &mut history.failed_checks,
                     failed
                         .map(|(name, why)| format!("{name} failed: {why}"))
                         .collect(),
                 );
-                let new = past.failed_checks.iter().filter(|check| !before.contains(check));
+                let new = history
+                    .failed_checks
+                    .iter()
+                    .filter(|check| !before.contains(check));
                 new.for_each(|check| tracing::error!(target: LOG_TARGET, node = this.node.0, "{check}"));
             };
             let _ = tokio::task::spawn_blocking(look).await; // an error: the node stops

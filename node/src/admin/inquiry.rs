@@ -68,24 +68,24 @@ pub(crate) enum Silence {
 }
 
 /// What each node said, by its id.
-pub(crate) type Told<T> = BTreeMap<u64, Result<T, Silence>>;
+pub(crate) type Responses<T> = BTreeMap<u64, Result<T, Silence>>;
 
 impl Overview {
-    /// Answers a client's question with the JSON form of a [`Told`].
+    /// Answers a client's question with the JSON form of a [`Responses`].
     pub(super) async fn inquiry_json(self: &Arc<Self>, question: &Question) -> serde_json::Result<Vec<u8>> {
         let verdict = match question {
             Question::Health { fresh: true } => self.survey(Duration::ZERO, true).await,
             Question::Health { fresh: false } => self.monitor.recent().await,
             _ => return serde_json::to_vec(&self.ask_all::<serde_json::Value>(question).await),
         };
-        serde_json::to_vec(&Told::from([(self.node.0, Ok(&verdict.facts))]))
+        serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
     }
 
     /// Asks all nodes, for a second at most. Answers may be long, so they are made and read on other threads than the gateways'.
     pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         question: &Question,
-    ) -> Told<T> {
+    ) -> Responses<T> {
         self.ask_within(question, ANSWER_TIMEOUT).await
     }
 
@@ -94,7 +94,7 @@ impl Overview {
         self: &Arc<Self>,
         question: &Question,
         timeout: Duration,
-    ) -> Told<T> {
+    ) -> Responses<T> {
         let mut asked = JoinSet::new();
         for member in self.members() {
             let (answer, node) = (self.clone().ask(member.node, encode(question)), member.node);
@@ -103,7 +103,7 @@ impl Overview {
                 (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))
             });
         }
-        let mut told = Told::new();
+        let mut told = Responses::new();
         while let Some(answer) = asked.join_next().await {
             told.extend(answer);
         }
@@ -153,7 +153,7 @@ impl Overview {
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),
             Question::Top => encode(&self.top.hottest(Instant::now())),
-            Question::Traffic => encode(&self.past().meter.latest),
+            Question::Traffic => encode(&self.history().meter.latest),
             Question::RangeClocks { repair } => encode(&self.clocks.repair_ranges(repair)),
             Question::Options => encode(&self.options.settings),
             Question::Loads { idle } => encode(&self.used(*idle)),

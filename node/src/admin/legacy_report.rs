@@ -3,7 +3,7 @@
 //! Such a leader samples its followers every five seconds, and only gives the largest number of entries that each node lacks. So a node that
 //! lags in one of its ranges counts as lagging in all of them.
 
-use crate::admin::inquiry::{Told, Used};
+use crate::admin::inquiry::{Responses, Used};
 use crate::admin::stats::Stats;
 use crate::placement::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub(crate) fn report(
     node: u64,
     led: Vec<LegacyRange>,
     stats: &BTreeMap<u64, Stats>,
-    loads: &Told<Vec<Used>>,
+    loads: &Responses<Vec<Used>>,
 ) -> NodeReport {
     let own = stats.get(&node);
     // A follower that lacks no more entries than are written in a second is about a second behind at most.

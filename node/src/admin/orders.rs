@@ -4,8 +4,8 @@
 use super::Overview;
 use crate::exit::Failure;
 use crate::meta::{Answer, Command, Failed, Refused};
-use crate::placement::Picture;
-use crate::placement::orders::{Baseline, Channel, OrderError, submit};
+use crate::placement::ClusterState;
+use crate::placement::orders::{AdminError, Baseline, Channel, submit};
 use multiraft::Outcome;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -27,13 +27,13 @@ pub(crate) struct OrderState {
 
 impl OrderState {
     /// Records that `client` received `picture`.
-    pub(super) fn remember(&self, client: SocketAddr, picture: &Picture) {
+    pub(super) fn remember(&self, client: SocketAddr, cluster_state: &ClusterState) {
         let mut baselines = self.baselines.lock().unwrap_or_else(PoisonError::into_inner);
         baselines.retain(|(address, _)| *address != client);
         if baselines.len() == CLIENTS_MAX {
             baselines.pop_front();
         }
-        baselines.push_back((client, Baseline::of(picture)));
+        baselines.push_back((client, Baseline::of(cluster_state)));
     }
 
     fn baseline(&self, client: SocketAddr) -> Option<Baseline> {
@@ -48,8 +48,8 @@ enum SubmitError {
     Meta(Failed),
 }
 
-impl From<OrderError> for SubmitError {
-    fn from(error: OrderError) -> SubmitError {
+impl From<AdminError> for SubmitError {
+    fn from(error: AdminError) -> SubmitError {
         SubmitError::Refused(error.into())
     }
 }
@@ -59,12 +59,15 @@ struct NodeChannel(Arc<Overview>);
 impl Channel for NodeChannel {
     type Error = SubmitError;
 
-    async fn picture(&self) -> Result<Picture, SubmitError> {
-        let (picture, verdict) = tokio::join!(self.0.gatherer.picture(), self.0.survey(Duration::ZERO, true));
+    async fn cluster_state(&self) -> Result<ClusterState, SubmitError> {
+        let (cluster_state, verdict) = tokio::join!(
+            self.0.gatherer.cluster_state(),
+            self.0.survey(Duration::ZERO, true)
+        );
         let facts = Some(Arc::new(verdict.facts.clone()));
-        Ok(Picture {
+        Ok(ClusterState {
             facts,
-            ..picture.map_err(SubmitError::Meta)?
+            ..cluster_state.map_err(SubmitError::Meta)?
         })
     }
 
@@ -104,7 +107,7 @@ impl NodeChannel {
         };
         let baseline = match client.and_then(|client| orders.baseline(client)) {
             Some(baseline) => baseline,
-            None => Baseline::of(&self.0.gatherer.picture().await.map_err(SubmitError::Meta)?),
+            None => Baseline::of(&self.0.gatherer.cluster_state().await.map_err(SubmitError::Meta)?),
         };
         match baseline.order_of(command) {
             Some(order) => Ok(submit(self, &order)

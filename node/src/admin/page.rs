@@ -3,7 +3,7 @@
 
 use super::Overview;
 use super::heat::rounded;
-use super::inquiry::{Question, Told};
+use super::inquiry::{Question, Responses};
 use super::stats::Stats;
 use super::warnings::warnings;
 use crate::cluster::ANSWER_TIMEOUT;
@@ -37,7 +37,7 @@ impl Overview {
         tokio::task::spawn_blocking(write).await.ok()
     }
 
-    fn cluster_of(&self, told: &Told<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
+    fn cluster_of(&self, told: &Responses<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
         let now = wall_clock();
         let node = |node: NodeRow| {
             let facts = verdict.facts.nodes.get(&node.id);
@@ -106,13 +106,18 @@ impl Overview {
     }
 
     pub(crate) fn heat_json(&self, of_hours: bool) -> Value {
-        let (ranges, past) = (self.known_ranges(), self.past());
-        (if of_hours { &past.hours } else { &past.minutes }).json(&ranges)
+        let (ranges, history) = (self.known_ranges(), self.history());
+        (if of_hours {
+            &history.hours
+        } else {
+            &history.minutes
+        })
+        .json(&ranges)
     }
 
     pub(super) fn state_of(&self, node: NodeId) -> Option<NodeState> {
-        let fleet = self.fleet.borrow();
-        let mut records = fleet.news.iter().flat_map(|news| &news.nodes);
+        let node_list = self.node_list.borrow();
+        let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
         records
             .find(|record| record.member.node == node)
             .map(|record| record.state)

@@ -68,7 +68,7 @@ impl Overview {
         own.unfit
             .iter()
             .for_each(|(fault, gauge)| gauge.set((faults & *fault as u8 != 0).into()));
-        own.disk_bytes.set(shown(self.past().disk_bytes));
+        own.disk_bytes.set(shown(self.history().disk_bytes));
         own.memory_limit.set(shown(memory::allowed()));
         self.metrics.audits.barred.set(self.audits.barred().len() as i64);
         self.refresh_led();
@@ -86,7 +86,7 @@ impl Overview {
             id.set(shown(range));
             rate.set(requests(rates));
         }
-        let behind = self.past().behind.clone();
+        let behind = self.history().behind.clone();
         for peer in self
             .transport
             .upgrade()

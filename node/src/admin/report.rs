@@ -45,7 +45,7 @@ impl Overview {
                 .or(condition
                     .is_disk_slower_than(CATCH_UP)
                     .then_some(Impairment::SlowDisk)),
-            has_lost_files: !self.past().failed_checks.is_empty(),
+            has_lost_files: !self.history().failed_checks.is_empty(),
             barred: self.audits.barred().keys().map(|group| group.0).collect(),
             frozen: self.frozen_seconds(&led),
             wrong_clocks: self

@@ -91,7 +91,12 @@ impl Overview {
 
     pub(super) fn stats(&self) -> Stats {
         let (now, tls) = (self.mark(), &self.metrics.tls);
-        let before = self.past().marks.front().cloned().unwrap_or_else(|| now.clone());
+        let before = self
+            .history()
+            .marks
+            .front()
+            .cloned()
+            .unwrap_or_else(|| now.clone());
         let (tally, seconds) = (
             now.tally.since(&before.tally),
             (now.at - before.at).as_secs_f64().max(1.0),
@@ -101,10 +106,13 @@ impl Overview {
             .upgrade()
             .map(|store| store.stats())
             .unwrap_or_default();
-        let past = self.past();
-        let (behind, failed_checks, disk_bytes) =
-            (past.behind.clone(), past.failed_checks.clone(), past.disk_bytes);
-        drop(past);
+        let history = self.history();
+        let (behind, failed_checks, disk_bytes) = (
+            history.behind.clone(),
+            history.failed_checks.clone(),
+            history.disk_bytes,
+        );
+        drop(history);
         let stats = Stats {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::COMMIT.to_owned(),

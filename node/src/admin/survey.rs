@@ -7,7 +7,7 @@ use super::stats::Stats;
 use crate::admin::legacy_report::{self, LegacyRange};
 use crate::cluster::{ANSWER_TIMEOUT, gossip, usage};
 use crate::meta::descriptor::RangeDescriptor;
-use crate::meta::{Fleet, NodeRecord, NodeState, Settings};
+use crate::meta::{NodeList, NodeRecord, NodeState, Settings};
 use crate::placement::health::{
     Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
 };
@@ -30,7 +30,7 @@ const MAINTENANCE_TIMEOUT: Duration = Duration::from_millis(300);
 const JOINING_MS: u64 = 15_000;
 
 /// The members and the placement rules, as far as the meta group has provided them.
-type Membership = Option<(Fleet, Settings)>;
+type Membership = Option<(NodeList, Settings)>;
 
 impl Overview {
     /// Surveys the cluster, and accepts reports that are up to `max_age` old. With an age of zero, the meta group is asked too.
@@ -68,13 +68,13 @@ impl Overview {
     async fn collect(self: &Arc<Self>, max_age: Duration, listed: &BTreeSet<u64>) -> Facts {
         let (mut responses, confirmed) = tokio::join!(self.responses(max_age), self.membership(max_age));
         let is_confirmed = confirmed.is_some();
-        let (fleet, settings) = confirmed.unwrap_or_else(|| {
+        let (node_list, settings) = confirmed.unwrap_or_else(|| {
             let settings = self.placement.borrow().as_ref().map(|it| it.settings.clone());
-            (self.fleet.borrow().clone(), settings.unwrap_or_default())
+            (self.node_list.borrow().clone(), settings.unwrap_or_default())
         });
-        let maintenance = self.maintenance(&fleet, is_confirmed).await;
+        let maintenance = self.maintenance(&node_list, is_confirmed).await;
         let mut nodes = BTreeMap::new();
-        for record in fleet.news.iter().flat_map(|news| &news.nodes) {
+        for record in node_list.news.iter().flat_map(|news| &news.nodes) {
             let id = record.member.node.0;
             let response = responses.remove(&id).unwrap_or(Response::Unreachable);
             let mut node = self.node_facts(record, &settings, response);
@@ -126,8 +126,8 @@ impl Overview {
     }
 
     /// Returns the seconds that are left of each announced maintenance. Only a drained node can have one.
-    async fn maintenance(&self, fleet: &Fleet, may_ask: bool) -> BTreeMap<u64, u64> {
-        let mut records = fleet.news.iter().flat_map(|news| &news.nodes);
+    async fn maintenance(&self, node_list: &NodeList, may_ask: bool) -> BTreeMap<u64, u64> {
+        let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
         if !records.any(|record| record.state == NodeState::Draining) {
             return BTreeMap::new();
         }
@@ -161,20 +161,20 @@ impl Overview {
     async fn membership(&self, max_age: Duration) -> Membership {
         if !max_age.is_zero() {
             let settings = self.placement.borrow().as_ref()?.settings.clone();
-            return Some((self.fleet.borrow().clone(), settings));
+            return Some((self.node_list.borrow().clone(), settings));
         }
         let read = async {
-            let (fleet, placement) = tokio::join!(self.meta.fleet(0), self.meta.placement());
-            let fleet = fleet.ok().filter(|fleet| fleet.news.is_some())?;
+            let (node_list, placement) = tokio::join!(self.meta.node_list(0), self.meta.placement());
+            let node_list = node_list.ok().filter(|node_list| node_list.news.is_some())?;
             // After a merge, the route table may still list the range that was absorbed.
-            let is_outdated = fleet.ranges != self.view.routes().descriptors().count() as u64;
+            let is_outdated = node_list.ranges != self.view.routes().descriptors().count() as u64;
             self.meta
                 .read_map(|| is_outdated, |ranges| self.view.learn(ranges))
                 .await
                 .ok()?;
             // A leader of an older version refuses the query, and places replicas by the default rules.
             let known = || self.placement.borrow().as_ref().map(|it| it.settings.clone());
-            Some((fleet, placement.ok().map(|it| it.settings).or_else(known)?))
+            Some((node_list, placement.ok().map(|it| it.settings).or_else(known)?))
         };
         tokio::time::timeout(REPORT_TIMEOUT, read).await.ok()?
     }

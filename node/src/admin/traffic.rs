@@ -141,9 +141,9 @@ impl Overview {
             hot.keys.clear();
             slow.iter_mut().for_each(|request| request.key = None);
         }
-        let past = self.past();
+        let history = self.history();
         let document = json!({
-            "curves": { "minutes": past.minutes_curve.json(), "hours": past.hours_curve.json() },
+            "curves": { "minutes": history.minutes_curve.json(), "hours": history.hours_curve.json() },
             "showsKeys": shows_keys,
             "keyedPerSecond": hot.all,
             "hotKeys": hot.keys,

@@ -1,7 +1,7 @@
 //! Warnings: conditions of single nodes that need attention, but do not make the cluster unhealthy. `flotilla status` and the page show them
 //! after the problems of the verdict. Pure.
 
-use super::inquiry::Told;
+use super::inquiry::Responses;
 use super::stats::Stats;
 
 /// Certificates should be replaced so many days before their end.
@@ -9,7 +9,7 @@ const DAYS: u64 = 21;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// Returns the warnings, a sentence each. `now` is in milliseconds since 1970.
-pub(crate) fn warnings(told: &Told<Stats>, now: u64) -> Vec<String> {
+pub(crate) fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
     let answered = || {
         told.iter()
             .filter_map(|(node, stats)| Some((*node, stats.as_ref().ok()?)))
@@ -29,7 +29,7 @@ pub(crate) fn warnings(told: &Told<Stats>, now: u64) -> Vec<String> {
 }
 
 /// The most entries that a node lacks of any range, as their leaders tell.
-pub(crate) fn behind(told: &Told<Stats>, node: u64) -> u64 {
+pub(crate) fn behind(told: &Responses<Stats>, node: u64) -> u64 {
     let each = told
         .values()
         .flatten()
@@ -106,7 +106,7 @@ mod tests {
             room_bytes: Some(30 << 20),
             ..Stats::default()
         };
-        let mut told = Told::from([(1, Ok(well.clone())), (2, Ok(well.clone()))]);
+        let mut told = Responses::from([(1, Ok(well.clone())), (2, Ok(well.clone()))]);
         assert_eq!(warnings(&told, 0), [""; 0]);
         let first = Stats {
             refused: [("no_space".to_owned(), 12)].into(),

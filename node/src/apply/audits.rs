@@ -65,10 +65,10 @@ type Listener = Box<dyn Fn(Finding) + Send>;
 
 /// What the replicas of this node found, for all who want to know.
 #[derive(Default)]
-pub struct Audits(Mutex<Board>);
+pub struct Audits(Mutex<AuditState>);
 
 #[derive(Default)]
-struct Board {
+struct AuditState {
     listener: Option<Listener>,
     /// Found before anybody listened.
     waiting: Vec<Finding>,
@@ -122,7 +122,7 @@ impl Audits {
         board.barred.remove(&group);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Board> {
+    fn lock(&self) -> MutexGuard<'_, AuditState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! Which state machine a group is: the meta group has one of its own, all others hold keys. Both keep the group's clock in
 //! the same row, so a stamp means the same in each.
 
-use crate::kv::{self, Outlook, Span, State};
+use crate::kv::{self, RangeStats, Span, State};
 use crate::meta;
 use bytes::Bytes;
 use multiraft::{GroupId, Queried, Stamp};
@@ -38,12 +38,12 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
     }
 
     /// Ends the batch.
-    pub(super) fn finish(self) -> Outlook {
+    pub(super) fn finish(self) -> RangeStats {
         match self {
             Batch::Keys(applier) => applier.finish(),
             Batch::Meta(applier) => {
                 applier.finish();
-                Outlook {
+                RangeStats {
                     next_expiry: None,
                     bytes: None,
                     row_bytes: 0,

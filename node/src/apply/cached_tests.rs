@@ -2,7 +2,7 @@
 
 use super::tests::{birth, watch};
 use super::*;
-use crate::kv::{Command, Condition, KeyCommand, Lifetime, Look, Query, Scan, Slice, StringCommand};
+use crate::kv::{Command, Condition, KeyCommand, Lifetime, MultiGet, Query, Scan, Slice, StringCommand};
 use crate::range_ops::audit;
 use multiraft::{
     Completion, CompletionSink, GroupRow, GroupWrite, Life, LogBatch, Membership, RaftStorage, WriteId,
@@ -170,7 +170,11 @@ fn a_cold_query_is_answered_only_from_all_its_rows_and_counted_once() {
         ..Scan::default()
     });
     let get = Query::Get { key: keys[2] };
-    for query in [get.encode(), scan.encode(), Look { keys, values: true }.encode()] {
+    for query in [
+        get.encode(),
+        scan.encode(),
+        MultiGet { keys, values: true }.encode(),
+    ] {
         let mut cold = Cold::new();
         let (answer, rounds) = cold.retry(|machine| machine.try_query(GROUP, &query, Stamp(1000)));
         assert!(rounds > 0);
@@ -199,7 +203,7 @@ fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() 
         Query::Get { key: absent }.encode(),
         Query::Length { key: Slice(b"large") }.encode(),
         Query::Exists { keys: keys.clone() }.encode(),
-        Look { keys, values }.encode(),
+        MultiGet { keys, values }.encode(),
     ];
     let waiting = [
         Query::Get { key: written },

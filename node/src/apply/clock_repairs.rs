@@ -4,7 +4,7 @@
 use super::{Local, Machine, Rows, lock};
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::{self, Command, StringCommand};
-use crate::pace::Pace;
+use crate::range_clock::RangeClock;
 use crate::range_ops::merge::steps::is_taking;
 use bytes::Bytes;
 use multiraft::{Entry, GroupId, Payload, Stamp};
@@ -71,7 +71,7 @@ impl Machine {
                     .repairs
                     .begin((&mut rows, local.range.span()), stamp, repair);
                 if let Some(time) = time {
-                    *lock(&local.pace) = Pace::new(time, self.now);
+                    *lock(&local.pace) = RangeClock::new(time, self.now);
                     local.publish_repair(&rows);
                 }
                 time.is_some()
@@ -94,6 +94,6 @@ impl Local {
         self.clock = kv::clock(rows);
         self.is_repairing
             .store(self.repairs.is_unfinished(), Ordering::Relaxed);
-        self.publish(kv::outlook(rows));
+        self.publish(kv::range_stats(rows));
     }
 }

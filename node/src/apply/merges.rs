@@ -44,7 +44,7 @@ impl Local {
                 return Answer::Refused { why, range }.encode();
             }
         };
-        self.publish(kv::outlook(rows));
+        self.publish(kv::range_stats(rows));
         self.set_frozen(Frozen::load(rows));
         let clock = kv::clock(rows);
         if self.range.generation != generation {

@@ -99,7 +99,7 @@ impl Local {
             })
         });
         let born = born.collect();
-        self.publish(kv::outlook(&Rows { state, group }));
+        self.publish(kv::range_stats(&Rows { state, group }));
         self.range = stays;
         (answer.encode(), born)
     }

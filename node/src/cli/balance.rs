@@ -5,14 +5,14 @@ use super::node::labels;
 use super::ops;
 use super::order::{self, OrderArguments};
 use super::output::{self, Align, Format, json_list, table};
-use super::survey::picture;
+use super::survey::cluster_state;
 use super::watch::WatchArguments;
 use crate::exit::Failure;
 use crate::meta::{NodeState, Planned, Settings};
 use crate::options::values;
-use crate::placement::orders::{Order, Rules, Wish, after, spoken, weigh};
+use crate::placement::orders::{AdminRequest, NodeAction, Rules, after, spoken, weigh};
 use crate::placement::words::counted;
-use crate::placement::{Blocked, Health, Node, Picture, plan};
+use crate::placement::{Blocked, ClusterState, Health, Node, plan};
 use clap::{Args, Subcommand};
 use multiraft::GroupId;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ pub(super) struct RulesArguments {
 pub(super) struct PlanArguments {
     /// As if this had been ordered: `decommission 3`, `drain 3`, `undrain 3`, `replace 3`, `label 3 zone=a`, `replicas 5`.
     #[arg(long = "if", value_name = "ORDER", value_parser = supposed)]
-    supposed: Vec<Order>,
+    supposed: Vec<AdminRequest>,
     #[command(flatten)]
     watch: WatchArguments,
     #[command(flatten)]
@@ -76,23 +76,23 @@ fn label_name(text: &str) -> Result<String, String> {
 }
 
 /// An order in the words of the command line.
-fn supposed(text: &str) -> Result<Order, String> {
+fn supposed(text: &str) -> Result<AdminRequest, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let id = |text: &str| values::count(text, 1, u64::MAX);
-    let wish = |node: &str, wish| id(node).map(|node| Order::Node { node, wish });
+    let action = |node: &str, action| id(node).map(|node| AdminRequest::Node { node, action });
     match words[..] {
-        ["drain", node] => wish(node, Wish::Drain),
-        ["undrain", node] => wish(node, Wish::Undrain),
-        ["decommission", node] => wish(node, Wish::Decommission),
-        ["replace", node] => wish(node, Wish::Replace),
+        ["drain", node] => action(node, NodeAction::Drain),
+        ["undrain", node] => action(node, NodeAction::Undrain),
+        ["decommission", node] => action(node, NodeAction::Decommission),
+        ["replace", node] => action(node, NodeAction::Replace),
         ["label", node, ref given @ ..] if !given.is_empty() => {
             let given: Result<Vec<_>, _> = given.iter().map(|text| labels(text)).collect();
-            Ok(Order::Label {
+            Ok(AdminRequest::Label {
                 node: id(node)?,
                 labels: given?.into_iter().flatten().collect(),
             })
         }
-        ["replicas", count] => Ok(Order::Rules(Rules {
+        ["replicas", count] => Ok(AdminRequest::Rules(Rules {
             replicas: Some(values::count(count, 1, 7)? as u8),
             ..Rules::default()
         })),
@@ -104,15 +104,15 @@ fn supposed(text: &str) -> Result<Order, String> {
 
 pub(super) fn run(command: &BalanceCommand, output: Format) -> Result<(), Failure> {
     let pause = |is_paused| {
-        Order::Rules(Rules {
+        AdminRequest::Rules(Rules {
             is_paused: Some(is_paused),
             ..Rules::default()
         })
     };
     match command {
         BalanceCommand::Status { watch, connection } => watch.run(output, || {
-            let picture = with_client(connection, async |client| picture(&client).await)?;
-            output::print(&render_status(&picture, output));
+            let cluster_state = with_client(connection, async |client| cluster_state(&client).await)?;
+            output::print(&render_status(&cluster_state, output));
             Ok(())
         }),
         BalanceCommand::Pause(arguments) => order::run(&pause(true), arguments, output),
@@ -138,12 +138,14 @@ fn rules(arguments: &RulesArguments, output: Format) -> Result<(), Failure> {
         ranges: arguments.ranges,
     };
     if rules != Rules::default() {
-        return order::run(&Order::Rules(rules), &arguments.order, output);
+        return order::run(&AdminRequest::Rules(rules), &arguments.order, output);
     }
-    let picture = with_client(&arguments.order.connection, async |client| picture(&client).await)?;
+    let cluster_state = with_client(&arguments.order.connection, async |client| {
+        cluster_state(&client).await
+    })?;
     output::print(&match output {
-        Format::Json => json_list("BalanceRulesList", vec![settings_json(&picture.settings)]),
-        _ => settings_lines(&picture.settings).join("\n"),
+        Format::Json => json_list("BalanceRulesList", vec![settings_json(&cluster_state.settings)]),
+        _ => settings_lines(&cluster_state.settings).join("\n"),
     });
     Ok(())
 }
@@ -188,8 +190,8 @@ fn settings_json(settings: &Settings) -> Value {
 }
 
 /// Replicas and leaders of ranges with keys on a node.
-fn load(picture: &Picture, node: u64) -> [usize; 2] {
-    let ranges = picture
+fn load(cluster_state: &ClusterState, node: u64) -> [usize; 2] {
+    let ranges = cluster_state
         .ranges
         .iter()
         .filter(|(id, _)| GroupId(**id) != GroupId::META);
@@ -199,9 +201,9 @@ fn load(picture: &Picture, node: u64) -> [usize; 2] {
 }
 
 /// What those nodes have on average that are to have replicas.
-fn average(picture: &Picture) -> [f64; 2] {
-    let serving = picture.nodes.iter().filter(|(_, node)| node.state.serves());
-    let loads: Vec<[usize; 2]> = serving.map(|(id, _)| load(picture, *id)).collect();
+fn average(cluster_state: &ClusterState) -> [f64; 2] {
+    let serving = cluster_state.nodes.iter().filter(|(_, node)| node.state.serves());
+    let loads: Vec<[usize; 2]> = serving.map(|(id, _)| load(cluster_state, *id)).collect();
     [0, 1].map(|at| {
         let sum: usize = loads.iter().map(|load| load[at]).sum();
         sum as f64 / loads.len().max(1) as f64
@@ -209,8 +211,8 @@ fn average(picture: &Picture) -> [f64; 2] {
 }
 
 /// What is special about a node.
-fn remarks(picture: &Picture, id: u64, node: &Node) -> Vec<String> {
-    let maintenance = picture
+fn remarks(cluster_state: &ClusterState, id: u64, node: &Node) -> Vec<String> {
+    let maintenance = cluster_state
         .maintenance_left(id)
         .map(|left| format!("maintenance ends in {}", spoken(left)));
     let state = (node.state != NodeState::Joined).then(|| node.state.to_string());
@@ -226,20 +228,20 @@ fn remarks(picture: &Picture, id: u64, node: &Node) -> Vec<String> {
         .collect()
 }
 
-fn render_status(picture: &Picture, output: Format) -> String {
-    let nodes = picture
+fn render_status(cluster_state: &ClusterState, output: Format) -> String {
+    let nodes = cluster_state
         .nodes
         .iter()
         .filter(|(_, node)| node.state != NodeState::Left);
-    let average = average(picture);
+    let average = average(cluster_state);
     if output == Format::Json {
         let node = |(id, node): (&u64, &Node)| {
-            let [replicas, leads] = load(picture, *id);
-            json!({ "id": id, "replicas": replicas, "leads": leads, "state": node.state.to_string(), "live": node.health == Health::Live, "remarks": remarks(picture, *id, node), "maintenanceUntil": picture.maintenance.get(id) })
+            let [replicas, leads] = load(cluster_state, *id);
+            json!({ "id": id, "replicas": replicas, "leads": leads, "state": node.state.to_string(), "live": node.health == Health::Live, "remarks": remarks(cluster_state, *id, node), "maintenanceUntil": cluster_state.maintenance.get(id) })
         };
-        let mut item = settings_json(&picture.settings);
-        item["hold"] = hold(picture).into();
-        item["operations"] = picture.running.iter().map(ops::operation_json).collect();
+        let mut item = settings_json(&cluster_state.settings);
+        item["hold"] = hold(cluster_state).into();
+        item["operations"] = cluster_state.running.iter().map(ops::operation_json).collect();
         item["nodes"] = nodes.map(node).collect();
         item["average"] = json!({ "replicas": average[0], "leads": average[1] });
         return json_list("BalanceStatusList", vec![item]);
@@ -251,12 +253,12 @@ fn render_status(picture: &Picture, output: Format) -> String {
         ("REMARKS", Align::Left),
     ];
     let cells = |(id, node): (&u64, &Node)| {
-        let [replicas, leads] = load(picture, *id);
+        let [replicas, leads] = load(cluster_state, *id);
         vec![
             id.to_string(),
             replicas.to_string(),
             leads.to_string(),
-            remarks(picture, *id, node).join(", "),
+            remarks(cluster_state, *id, node).join(", "),
         ]
     };
     let last = [
@@ -265,53 +267,58 @@ fn render_status(picture: &Picture, output: Format) -> String {
         format!("{:.1}", average[1]),
         String::new(),
     ];
-    let mut lines = settings_lines(&picture.settings);
+    let mut lines = settings_lines(&cluster_state.settings);
     lines.push(format!(
         "under way  {}",
-        counted(picture.running.len(), "operation")
+        counted(cluster_state.running.len(), "operation")
     ));
-    lines.extend(hold_line(picture));
+    lines.extend(hold_line(cluster_state));
     lines.push(String::new());
     lines.push(table(&columns, nodes.map(cells).chain([last.to_vec()]).collect()));
     lines.join("\n")
 }
 
 /// Why nothing is moved now, if so.
-fn hold(picture: &Picture) -> Option<&str> {
-    Some(&picture.hold[..]).filter(|hold| !hold.is_empty())
+fn hold(cluster_state: &ClusterState) -> Option<&str> {
+    Some(&cluster_state.hold[..]).filter(|hold| !hold.is_empty())
 }
 
-fn hold_line(picture: &Picture) -> Option<String> {
-    hold(picture).map(|hold| format!("on hold    {hold}"))
+fn hold_line(cluster_state: &ClusterState) -> Option<String> {
+    hold(cluster_state).map(|hold| format!("on hold    {hold}"))
 }
 
 fn show_plan(arguments: &PlanArguments, output: Format) -> Result<(), Failure> {
-    let mut picture = with_client(&arguments.connection, async |client| picture(&client).await)?;
+    let mut cluster_state = with_client(&arguments.connection, async |client| cluster_state(&client).await)?;
     for order in &arguments.supposed {
-        let decision = weigh(&picture, order)?;
+        let decision = weigh(&cluster_state, order)?;
         // Not all that follows is an operation: a drained node hands its leaders over by itself.
         if output != Format::Json {
             output::print(&format!("supposed: {}", decision.says));
         }
         if let Some(command) = decision.command {
-            picture = after(&picture, &command);
+            cluster_state = after(&cluster_state, &command);
         }
     }
-    let plan = plan(&picture);
-    output::print(&render_plan(&picture, &plan.steps, &plan.blocked, output));
+    let plan = plan(&cluster_state);
+    output::print(&render_plan(&cluster_state, &plan.steps, &plan.blocked, output));
     Ok(())
 }
 
-fn render_plan(picture: &Picture, steps: &[Planned], blocked: &[Blocked], output: Format) -> String {
+fn render_plan(
+    cluster_state: &ClusterState,
+    steps: &[Planned],
+    blocked: &[Blocked],
+    output: Format,
+) -> String {
     if output == Format::Json {
         let item = json!({
-            "hold": hold(picture),
+            "hold": hold(cluster_state),
             "steps": steps.iter().map(step_json).collect::<Vec<_>>(),
             "blocked": blocked.iter().map(|blocked| json!({ "range": blocked.range, "why": blocked.why })).collect::<Vec<_>>(),
         });
         return json_list("BalancePlanList", vec![item]);
     }
-    let mut lines: Vec<String> = hold_line(picture).into_iter().collect();
+    let mut lines: Vec<String> = hold_line(cluster_state).into_iter().collect();
     match steps {
         [] => lines.push("no operation is planned".to_owned()),
         steps => lines.push(steps_table(steps, output)),
@@ -368,20 +375,20 @@ mod tests {
 
     #[test]
     fn the_time_left_of_a_maintenance_does_not_depend_on_the_wall_clock() {
-        let mut picture = cluster(3, 3);
-        (picture.maintenance, picture.meta_clock) = (BTreeMap::from([(2, 7_201_000)]), 1_000);
+        let mut cluster_state = cluster(3, 3);
+        (cluster_state.maintenance, cluster_state.meta_clock) = (BTreeMap::from([(2, 7_201_000)]), 1_000);
         assert_eq!(
-            remarks(&picture, 2, &picture.nodes[&2]),
+            remarks(&cluster_state, 2, &cluster_state.nodes[&2]),
             ["maintenance ends in 2h"]
         );
     }
 
     #[test]
     fn results_look_like_this() {
-        let mut picture = cluster(4, 3);
-        put_down(&mut picture, 4);
-        picture.nodes.get_mut(&2).unwrap().state = NodeState::Draining;
-        picture.nodes.get_mut(&3).unwrap().unfit = "its disk is slow".to_owned();
+        let mut cluster_state = cluster(4, 3);
+        put_down(&mut cluster_state, 4);
+        cluster_state.nodes.get_mut(&2).unwrap().state = NodeState::Draining;
+        cluster_state.nodes.get_mut(&3).unwrap().unfit = "its disk is slow".to_owned();
         let step = |kind, range| Planned {
             kind,
             group: GroupId(range),
@@ -398,13 +405,13 @@ mod tests {
             range: 4,
             why: "no other node can have it".to_owned(),
         }];
-        let mut held = picture.clone();
+        let mut held = cluster_state.clone();
         held.hold = "only 1 of 4 nodes were heard lately, and most must be".to_owned();
         let faces = [Format::Table, Format::Wide, Format::Json].map(|output| {
             [
-                render_status(&picture, output),
+                render_status(&cluster_state, output),
                 render_status(&held, output),
-                render_plan(&picture, &steps, &blocked, output),
+                render_plan(&cluster_state, &steps, &blocked, output),
                 render_plan(&held, &[], &[], output),
             ]
             .join("\n\n")
@@ -414,11 +421,11 @@ mod tests {
 
     #[test]
     fn what_can_be_supposed_is_an_order_of_the_command_line() {
-        let node = |node, wish| Ok(Order::Node { node, wish });
-        assert_eq!(supposed("decommission 3"), node(3, Wish::Decommission));
-        assert_eq!(supposed(" drain  3"), node(3, Wish::Drain));
+        let node = |node, action| Ok(AdminRequest::Node { node, action });
+        assert_eq!(supposed("decommission 3"), node(3, NodeAction::Decommission));
+        assert_eq!(supposed(" drain  3"), node(3, NodeAction::Drain));
         assert!(
-            matches!(supposed("label 3 zone=a old-"), Ok(Order::Label { labels, .. }) if labels.len() == 2)
+            matches!(supposed("label 3 zone=a old-"), Ok(AdminRequest::Label { labels, .. }) if labels.len() == 2)
         );
         for bad in [
             "",

@@ -2,7 +2,7 @@
 
 use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
-use crate::tls::{self, Files, TrustError};
+use crate::tls::{self, Files, TlsError};
 use clap::{Args, Subcommand};
 use multiraft::NodeId;
 use serde_json::json;
@@ -110,10 +110,10 @@ fn render(whom: &str, files: &Files, output: Format) -> String {
     }
 }
 
-fn failure(error: TrustError) -> Failure {
+fn failure(error: TlsError) -> Failure {
     let code = match &error {
-        TrustError::Missing { .. } => Code::NotFound,
-        TrustError::Exists(_) => Code::Conflict,
+        TlsError::Missing { .. } => Code::NotFound,
+        TlsError::Exists(_) => Code::Conflict,
         _ => Code::Failed,
     };
     Failure::new(code, error.to_string())

@@ -200,7 +200,7 @@ fn open_cluster_file(data_dir: &Path, node: NodeId) -> Result<ClusterFile, Failu
         );
         return Err(Failure::new(Code::Corruption, message).hint("put a copy of it back"));
     }
-    if notes.needed_rules() > CURRENT_LEVEL {
+    if notes.needed_level() > CURRENT_LEVEL {
         let message = "a newer version of flotilla ran here";
         return Err(Failure::new(Code::NewerFormat, message).hint("use that version"));
     }

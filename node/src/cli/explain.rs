@@ -5,7 +5,7 @@ use super::output::{self, Align, Format, json_list, table};
 use super::survey;
 use crate::exit::{Code, Failure};
 use crate::placement::explain::{Next, NodeStory, RangeStory, Reason};
-use crate::placement::{Picture, explain_node, explain_range};
+use crate::placement::{ClusterState, explain_node, explain_range};
 use clap::Args;
 use serde::Serialize;
 
@@ -42,14 +42,14 @@ fn tell<T: Serialize>(
     arguments: &ExplainArguments,
     output: Format,
     (what, kind): (&str, &str),
-    explain: fn(&Picture, u64) -> Option<T>,
+    explain: fn(&ClusterState, u64) -> Option<T>,
     text: fn(&T) -> String,
 ) -> Result<(), Failure> {
     let id = arguments.id;
-    let picture = with_client(&arguments.connection, async |client| {
-        survey::surveyed_picture(&client).await
+    let cluster_state = with_client(&arguments.connection, async |client| {
+        survey::surveyed_state(&client).await
     })?;
-    let story = explain(&picture, id).ok_or_else(|| {
+    let story = explain(&cluster_state, id).ok_or_else(|| {
         Failure::new(Code::NotFound, format!("there is no {what} {id}"))
             .hint(format!("`flotilla {what} ls` lists them"))
     })?;
@@ -114,10 +114,10 @@ mod tests {
 
     #[test]
     fn stories_name_every_node_and_what_comes_next() {
-        let picture = cluster(4, 3);
-        let id = *picture.ranges.keys().last().expect("ranges");
-        let text = range_text(&explain_range(&picture, id).expect("it is there"));
-        for node in picture.nodes.keys() {
+        let cluster_state = cluster(4, 3);
+        let id = *cluster_state.ranges.keys().last().expect("ranges");
+        let text = range_text(&explain_range(&cluster_state, id).expect("it is there"));
+        for node in cluster_state.nodes.keys() {
             assert!(
                 text.lines()
                     .any(|line| line.trim_start().starts_with(&format!("{node}  "))),
@@ -125,6 +125,6 @@ mod tests {
             );
         }
         assert!(text.contains("next      "), "{text}");
-        assert!(node_text(&explain_node(&picture, 1).expect("it is there")).contains("on the average"));
+        assert!(node_text(&explain_node(&cluster_state, 1).expect("it is there")).contains("on the average"));
     }
 }

@@ -1,7 +1,7 @@
 //! Puts a question to all nodes, through the one that is connected (`admin/inquiry.rs`).
 
 use super::connect::{ConnectArguments, failure, with_client};
-use crate::admin::inquiry::{Question, Silence, Told};
+use crate::admin::inquiry::{Question, Responses, Silence};
 use crate::exit::{Code, Failure};
 use flotilla_client::Client;
 use serde::de::DeserializeOwned;
@@ -10,14 +10,14 @@ use serde_json::Value;
 pub(super) fn all<T: DeserializeOwned>(
     connection: &ConnectArguments,
     question: &Question,
-) -> Result<Told<T>, Failure> {
+) -> Result<Responses<T>, Failure> {
     with_client(connection, async |client| through(&client, question).await)
 }
 
 pub(super) async fn through<T: DeserializeOwned>(
     client: &Client,
     question: &Question,
-) -> Result<Told<T>, Failure> {
+) -> Result<Responses<T>, Failure> {
     let older = || {
         Failure::new(
             Code::Failed,
@@ -34,7 +34,7 @@ pub(super) async fn through<T: DeserializeOwned>(
 }
 
 /// One answer that is not what it should be does not spoil the others.
-pub(super) fn understood<T: DeserializeOwned>(told: Told<Value>) -> Told<T> {
+pub(super) fn understood<T: DeserializeOwned>(told: Responses<Value>) -> Responses<T> {
     let read = |answer: Value| serde_json::from_value(answer).map_err(|_| Silence::NotUnderstood);
     told.into_iter()
         .map(|(node, answer)| (node, answer.and_then(read)))
@@ -42,7 +42,7 @@ pub(super) fn understood<T: DeserializeOwned>(told: Told<Value>) -> Told<T> {
 }
 
 /// What the others said was shown: fails if some node said nothing.
-pub(super) fn complete<T>(told: &Told<T>) -> Result<(), Failure> {
+pub(super) fn complete<T>(told: &Responses<T>) -> Result<(), Failure> {
     let silent = told
         .iter()
         .filter_map(|(node, answer)| Some(format!("node {node} {}", answer.as_ref().err()?)));

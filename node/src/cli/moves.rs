@@ -6,7 +6,7 @@ use super::order::{self, OrderArguments, WaitArguments};
 use super::output::{self, Format};
 use crate::exit::Failure;
 use crate::meta::OperationState;
-use crate::placement::orders::{Change, Order};
+use crate::placement::orders::{AdminRequest, Change};
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 
@@ -87,7 +87,7 @@ async fn begin(
     change: Change,
     output: Format,
 ) -> Result<(), Failure> {
-    let order = Order::Range {
+    let order = AdminRequest::Range {
         range: arguments.range,
         generation: arguments.generation,
         change,

@@ -7,9 +7,9 @@ use super::survey;
 use crate::exit::{Code, Failure};
 use crate::meta::{NodeState, OperationKind};
 use crate::options::values;
-use crate::placement::orders::{Order, Wish, spoken, weigh};
+use crate::placement::orders::{AdminRequest, NodeAction, spoken, weigh};
 use crate::placement::words::named;
-use crate::placement::{Health, Picture, plan};
+use crate::placement::{ClusterState, Health, plan};
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use std::collections::BTreeMap;
@@ -91,14 +91,14 @@ pub(super) fn labels(text: &str) -> Result<Labels, String> {
 }
 
 pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Failure> {
-    let (arguments, wish) = match command {
-        NodeOrderCommand::Undrain(of) => return at_once(of, Wish::Undrain, output),
+    let (arguments, action) = match command {
+        NodeOrderCommand::Undrain(of) => return at_once(of, NodeAction::Undrain, output),
         NodeOrderCommand::Decommission {
             cancel: true,
             arguments,
-        } => return at_once(&arguments.node, Wish::Stay, output),
+        } => return at_once(&arguments.node, NodeAction::Stay, output),
         NodeOrderCommand::Label { arguments, labels } => {
-            let order = Order::Label {
+            let order = AdminRequest::Label {
                 node: arguments.node,
                 labels: labels
                     .iter()
@@ -108,38 +108,38 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
             };
             return order::run(&order, &arguments.order, output);
         }
-        NodeOrderCommand::Drain { arguments, .. } => (arguments, Wish::Drain),
-        NodeOrderCommand::Decommission { arguments, .. } => (arguments, Wish::Decommission),
-        NodeOrderCommand::Replace { arguments, .. } => (arguments, Wish::Replace),
+        NodeOrderCommand::Drain { arguments, .. } => (arguments, NodeAction::Drain),
+        NodeOrderCommand::Decommission { arguments, .. } => (arguments, NodeAction::Decommission),
+        NodeOrderCommand::Replace { arguments, .. } => (arguments, NodeAction::Replace),
     };
     let node = arguments.node.node;
     let order = match *command {
         NodeOrderCommand::Drain {
             maintenance: Some(duration),
             ..
-        } => Order::Maintain { node, duration },
-        _ => Order::Node { node, wish },
+        } => AdminRequest::Maintain { node, duration },
+        _ => AdminRequest::Node { node, action },
     };
     let connection = &arguments.node.order.connection;
     if matches!(command, NodeOrderCommand::Replace { yes: false, .. }) && !arguments.node.order.dry_run {
-        let picture = with_client(connection, async |client| survey::picture(&client).await)?;
-        if let Some(warning) = replace_warning(&picture, node) {
+        let cluster_state = with_client(connection, async |client| survey::cluster_state(&client).await)?;
+        if let Some(warning) = replace_warning(&cluster_state, node) {
             confirm(node, &warning, output)?;
         }
     }
     with_client(connection, async |client| {
-        begin(&client, arguments, (&order, wish), output).await
+        begin(&client, arguments, (&order, action), output).await
     })
 }
 
 /// Returns a warning if `node replace` would remove a node that does not count as lost yet.
-fn replace_warning(picture: &Picture, id: u64) -> Option<String> {
-    let node = picture.nodes.get(&id).filter(|node| node.state.serves())?;
-    let (health, node, wish) = (node.health, id, Wish::Replace);
+fn replace_warning(cluster_state: &ClusterState, id: u64) -> Option<String> {
+    let node = cluster_state.nodes.get(&id).filter(|node| node.state.serves())?;
+    let (health, node, action) = (node.health, id, NodeAction::Replace);
     let seconds = match health {
         // The order is checked again later. A refusal in this picture does not mean that it will be refused then.
         Health::Silent(seconds) => seconds,
-        Health::Live if weigh(picture, &Order::Node { node, wish }).is_ok() => 0,
+        Health::Live if weigh(cluster_state, &AdminRequest::Node { node, action }).is_ok() => 0,
         Health::Live | Health::Dead => return None,
     };
     Some(format!(
@@ -167,15 +167,15 @@ fn confirm(node: u64, warning: &str, output: Format) -> Result<(), Failure> {
     Err(Failure::new(Code::Conflict, why).hint("nothing was changed; --yes skips the question"))
 }
 
-fn at_once(arguments: &NodeArguments, wish: Wish, output: Format) -> Result<(), Failure> {
+fn at_once(arguments: &NodeArguments, action: NodeAction, output: Format) -> Result<(), Failure> {
     let node = arguments.node;
-    order::run(&Order::Node { node, wish }, &arguments.order, output)
+    order::run(&AdminRequest::Node { node, action }, &arguments.order, output)
 }
 
 async fn begin(
     client: &Client,
     arguments: &PatientArguments,
-    (order, wish): (&Order, Wish),
+    (order, action): (&AdminRequest, NodeAction),
     output: Format,
 ) -> Result<(), Failure> {
     let (node, wait) = (arguments.node.node, &arguments.wait);
@@ -186,13 +186,13 @@ async fn begin(
     }
     let mut shown = String::new();
     let look = async || {
-        let picture = survey::picture(client).await?;
-        let short = picture
+        let cluster_state = survey::cluster_state(client).await?;
+        let short = cluster_state
             .running
             .iter()
             .find_map(|operation| operation.space_remark());
-        let left = left(&picture, node, wish)?.map(|left| match short {
-            Some(short) if wish != Wish::Drain => format!("{left}; {short}"),
+        let left = left(&cluster_state, node, action)?.map(|left| match short {
+            Some(short) if action != NodeAction::Drain => format!("{left}; {short}"),
             _ => left,
         });
         if let Some(left) = left
@@ -204,11 +204,11 @@ async fn begin(
         }
         Ok(left.is_none().then_some(()))
     };
-    let (what, outcome) = match wish {
-        Wish::Drain => ("draining", "leads nothing: it can be stopped"),
+    let (what, outcome) = match action {
+        NodeAction::Drain => ("draining", "leads nothing: it can be stopped"),
         _ => ("taking out", "has left: it can be switched off"),
     };
-    let hint = unfinished_hint(node, wish);
+    let hint = unfinished_hint(node, action);
     wait.until(&format!("{what} node {node}"), hint, LOOK, look)
         .await?;
     given.show_end(&format!("node {node} {outcome}"), output);
@@ -216,22 +216,22 @@ async fn begin(
 }
 
 /// Returns the hint for a wait that ends before the order is complete.
-fn unfinished_hint(node: u64, wish: Wish) -> String {
+fn unfinished_hint(node: u64, action: NodeAction) -> String {
     let explain = format!("`flotilla node explain {node}` shows what is left to do");
-    match wish {
-        Wish::Drain => format!("`flotilla node undrain {node}` takes it back"),
+    match action {
+        NodeAction::Drain => format!("`flotilla node undrain {node}` takes it back"),
         // The node is lost, so cancelling would only stop the repair of its ranges.
-        Wish::Replace => format!("{explain}; `flotilla node replace {node} --wait` waits again"),
+        NodeAction::Replace => format!("{explain}; `flotilla node replace {node} --wait` waits again"),
         _ => format!("{explain}; `flotilla node decommission {node} --cancel` takes it back"),
     }
 }
 
 /// What a node has that it is to lose, in words; None: nothing.
-fn left(picture: &Picture, id: u64, wish: Wish) -> Result<Option<String>, Failure> {
-    let ranges = picture.ranges.iter();
+fn left(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<Option<String>, Failure> {
+    let ranges = cluster_state.ranges.iter();
     // Whoever hands a range over to it may not have heard yet that it should not.
     let is_coming = |range: u64| {
-        let mut planned = picture.running.iter().map(|operation| &operation.planned);
+        let mut planned = cluster_state.running.iter().map(|operation| &operation.planned);
         planned.any(|it| (it.kind, it.group.0, it.node.0) == (OperationKind::TransferLeader, range, id))
     };
     let led: Vec<u64> = ranges
@@ -243,14 +243,14 @@ fn left(picture: &Picture, id: u64, wish: Wish) -> Result<Option<String>, Failur
         .filter(|(_, range)| range.homes.contains(&id))
         .map(|(range, _)| *range)
         .collect();
-    match (wish, picture.nodes.get(&id).map(|node| node.state)) {
-        (Wish::Drain, Some(NodeState::Draining)) if led.is_empty() => Ok(None),
-        (Wish::Drain, Some(NodeState::Draining)) => {
+    match (action, cluster_state.nodes.get(&id).map(|node| node.state)) {
+        (NodeAction::Drain, Some(NodeState::Draining)) if led.is_empty() => Ok(None),
+        (NodeAction::Drain, Some(NodeState::Draining)) => {
             Ok(Some(format!("node {id} leads {}", named("range", &led))))
         }
-        (Wish::Decommission | Wish::Replace, Some(NodeState::Left)) => Ok(None),
-        (Wish::Decommission | Wish::Replace, Some(NodeState::Leaving)) => {
-            Ok(Some(left_of_leaving(picture, id, &led, &held)))
+        (NodeAction::Decommission | NodeAction::Replace, Some(NodeState::Left)) => Ok(None),
+        (NodeAction::Decommission | NodeAction::Replace, Some(NodeState::Leaving)) => {
+            Ok(Some(left_of_leaving(cluster_state, id, &led, &held)))
         }
         _ => {
             let why = format!("node {id} got another order, or its announced maintenance is over");
@@ -259,7 +259,7 @@ fn left(picture: &Picture, id: u64, wish: Wish) -> Result<Option<String>, Failur
     }
 }
 
-fn left_of_leaving(picture: &Picture, id: u64, led: &[u64], held: &[u64]) -> String {
+fn left_of_leaving(cluster_state: &ClusterState, id: u64, led: &[u64], held: &[u64]) -> String {
     if held.is_empty() {
         return format!("node {id} has no replicas, and is about to leave");
     }
@@ -272,7 +272,7 @@ fn left_of_leaving(picture: &Picture, id: u64, led: &[u64], held: &[u64]) -> Str
         if held.len() == 1 { "a replica" } else { "replicas" },
         named("range", held)
     );
-    for blocked in plan(picture)
+    for blocked in plan(cluster_state)
         .blocked
         .iter()
         .filter(|blocked| held.contains(&blocked.range))
@@ -289,39 +289,44 @@ mod tests {
 
     #[test]
     fn who_waits_hears_what_is_left_until_nothing_is() {
-        let mut picture = cluster(4, 3);
-        let state = |picture: &mut Picture, state| picture.nodes.get_mut(&2).unwrap().state = state;
+        let mut cluster_state = cluster(4, 3);
+        let state =
+            |cluster_state: &mut ClusterState, state| cluster_state.nodes.get_mut(&2).unwrap().state = state;
         assert_eq!(
-            left(&picture, 2, Wish::Drain).unwrap_err().code,
+            left(&cluster_state, 2, NodeAction::Drain).unwrap_err().code,
             Code::Conflict,
             "it was undrained"
         );
-        state(&mut picture, NodeState::Draining);
-        picture.ranges.get_mut(&3).unwrap().leader = Some(2);
-        let text = |picture: &Picture, wish| left(picture, 2, wish).unwrap();
+        state(&mut cluster_state, NodeState::Draining);
+        cluster_state.ranges.get_mut(&3).unwrap().leader = Some(2);
+        let text = |cluster_state: &ClusterState, action| left(cluster_state, 2, action).unwrap();
         assert_eq!(
-            text(&picture, Wish::Drain).unwrap(),
+            text(&cluster_state, NodeAction::Drain).unwrap(),
             "node 2 leads ranges 1 (the meta group), 3, 5"
         );
-        state(&mut picture, NodeState::Leaving);
+        state(&mut cluster_state, NodeState::Leaving);
         assert_eq!(
-            text(&picture, Wish::Decommission).unwrap(),
+            text(&cluster_state, NodeAction::Decommission).unwrap(),
             "node 2 leads ranges 1 (the meta group), 3, 5, and has replicas of ranges 1 (the meta group), 3, 4, 5"
         );
-        picture.ranges.clear();
-        assert!(text(&picture, Wish::Replace).unwrap().contains("about to leave"));
-        state(&mut picture, NodeState::Left);
-        assert_eq!(text(&picture, Wish::Decommission), None);
-        state(&mut picture, NodeState::Draining);
-        assert_eq!(text(&picture, Wish::Drain), None);
+        cluster_state.ranges.clear();
+        assert!(
+            text(&cluster_state, NodeAction::Replace)
+                .unwrap()
+                .contains("about to leave")
+        );
+        state(&mut cluster_state, NodeState::Left);
+        assert_eq!(text(&cluster_state, NodeAction::Decommission), None);
+        state(&mut cluster_state, NodeState::Draining);
+        assert_eq!(text(&cluster_state, NodeAction::Drain), None);
     }
 
     #[test]
     fn replace_warns_only_about_a_node_that_does_not_count_as_lost() {
-        let mut picture = cluster(4, 3);
+        let mut cluster_state = cluster(4, 3);
         let mut warning = |health| {
-            picture.nodes.get_mut(&2).unwrap().health = health;
-            replace_warning(&picture, 2)
+            cluster_state.nodes.get_mut(&2).unwrap().health = health;
+            replace_warning(&cluster_state, 2)
         };
         assert!(warning(Health::Silent(6)).unwrap().contains("6s ago"));
         assert_eq!([warning(Health::Dead), warning(Health::Live)], [None, None]);
@@ -329,12 +334,12 @@ mod tests {
 
     #[test]
     fn cancelling_is_not_suggested_for_a_lost_node() {
-        let hint = unfinished_hint(2, Wish::Replace);
+        let hint = unfinished_hint(2, NodeAction::Replace);
         assert!(
             hint.contains("node explain 2") && !hint.contains("--cancel"),
             "{hint}"
         );
-        assert!(unfinished_hint(2, Wish::Decommission).contains("decommission 2 --cancel"));
+        assert!(unfinished_hint(2, NodeAction::Decommission).contains("decommission 2 --cancel"));
     }
 
     #[test]

@@ -4,20 +4,20 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::meta::not_understood;
 use super::output::{self, Format, json_list};
-use super::survey::{GLANCE, picture, surveyed_picture};
+use super::survey::{GLANCE, cluster_state, surveyed_state};
 use crate::exit::{Code, Failure};
 use crate::kv::feature_level::FENCING_LEVEL;
 use crate::meta::{Answer, Command};
 use crate::options::values;
-use crate::placement::Picture;
-use crate::placement::orders::{Change, Channel, Order, Submitted, operation_of, submit, weigh};
+use crate::placement::ClusterState;
+use crate::placement::orders::{AdminRequest, Change, Channel, Submitted, operation_of, submit, weigh};
 use clap::Args;
 use flotilla_client::{Client, Error};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The time for which `--wait` keeps polling while it gets only retryable errors.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct OrderArguments {
@@ -56,7 +56,7 @@ impl WaitArguments {
                     Ok(Some(end)) => return Ok(end),
                     Ok(None) => heard = Instant::now(),
                     // The node that is asked may be the one that stops.
-                    Err(failure) if failure.code.is_retryable() && heard.elapsed() < PATIENCE => {}
+                    Err(failure) if failure.code.is_retryable() && heard.elapsed() < RETRY_TIMEOUT => {}
                     Err(failure) => return Err(failure),
                 }
                 tokio::time::sleep(pause).await; // pace: between two looks
@@ -89,7 +89,7 @@ pub(super) struct Given {
 }
 
 /// Gives an order that nobody waits for.
-pub(super) fn run(order: &Order, arguments: &OrderArguments, output: Format) -> Result<(), Failure> {
+pub(super) fn run(order: &AdminRequest, arguments: &OrderArguments, output: Format) -> Result<(), Failure> {
     let give = async |client| give(&client, order, arguments.dry_run).await;
     let given = with_client(&arguments.connection, give)?;
     output::print(&render(&given, None, output));
@@ -97,11 +97,11 @@ pub(super) fn run(order: &Order, arguments: &OrderArguments, output: Format) -> 
 }
 
 /// Checks an order, and submits it unless it is a dry run.
-pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result<Given, Failure> {
+pub(super) async fn give(client: &Client, order: &AdminRequest, is_dry: bool) -> Result<Given, Failure> {
     let channel = ClientChannel { client, order };
     let Submitted { decision, operation } = match is_dry {
         true => Submitted {
-            decision: weigh(&channel.picture().await?, order)?,
+            decision: weigh(&channel.cluster_state().await?, order)?,
             operation: None,
         },
         false => submit(&channel, order).await?,
@@ -116,20 +116,20 @@ pub(super) async fn give(client: &Client, order: &Order, is_dry: bool) -> Result
 
 struct ClientChannel<'a> {
     client: &'a Client,
-    order: &'a Order,
+    order: &'a AdminRequest,
 }
 
 impl Channel for ClientChannel<'_> {
     type Error = Failure;
 
-    async fn picture(&self) -> Result<Picture, Failure> {
+    async fn cluster_state(&self) -> Result<ClusterState, Failure> {
         match self.order {
             // The check of a transfer does not use the survey, which takes seconds while a link is cut.
-            Order::Range {
+            AdminRequest::Range {
                 change: Change::Lead { .. },
                 ..
-            } => picture(self.client).await,
-            _ => surveyed_picture(self.client).await,
+            } => cluster_state(self.client).await,
+            _ => surveyed_state(self.client).await,
         }
     }
 
@@ -137,7 +137,7 @@ impl Channel for ClientChannel<'_> {
         match self.client.order(&command.encode()).await {
             Ok(answer) => Answer::decode(&answer).map(Some).map_err(|_| not_understood()),
             // An older node cannot decode the command, and a newer one rejects it while older nodes run.
-            Err(Error::BadRequest(_)) if command.rules() >= FENCING_LEVEL => Ok(None),
+            Err(Error::BadRequest(_)) if command.feature_level() >= FENCING_LEVEL => Ok(None),
             Err(error) => Err(unanswered(error)),
         }
     }

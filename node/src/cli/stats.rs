@@ -5,7 +5,7 @@ use super::meta::{age, now};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
 use super::{inquire, survey};
-use crate::admin::inquiry::{Question, Told};
+use crate::admin::inquiry::{Question, Responses};
 use crate::admin::stats::Stats;
 use crate::admin::warnings::behind;
 use crate::exit::{Code, Failure};
@@ -69,7 +69,7 @@ pub(super) fn run(command: &StatsCommand, output: Format) -> Result<(), Failure>
 }
 
 /// Returns the figures of all nodes, with one verdict for all of them in place of each node's own latest one.
-async fn judged_stats(client: &Client) -> Result<Told<Stats>, Failure> {
+async fn judged_stats(client: &Client) -> Result<Responses<Stats>, Failure> {
     let (told, verdict) = tokio::join!(
         inquire::through::<Stats>(client, &Question::Stats),
         survey::verdict(client)
@@ -116,7 +116,7 @@ fn log_level(
     inquire::complete(&told)
 }
 
-fn render_stats(told: &Told<Stats>, now: u64, output: Format) -> String {
+fn render_stats(told: &Responses<Stats>, now: u64, output: Format) -> String {
     if output == Format::Json {
         let item = |(node, stats): (&u64, &Result<Stats, _>)| {
             let mut item = stats
@@ -201,7 +201,7 @@ fn room(bytes: u64) -> String {
 }
 
 /// Nodes that agree on an option share a row, so that those that do not stand out.
-fn render_options(told: &Told<Vec<Setting>>, output: Format) -> String {
+fn render_options(told: &Responses<Vec<Setting>>, output: Format) -> String {
     let mut nodes: BTreeMap<&Setting, Vec<u64>> = BTreeMap::new();
     for (node, settings) in told {
         settings
@@ -250,7 +250,7 @@ fn nodes_stand_side_by_side_also_those_that_are_silent() {
         ca_ends: 900 * 86_400_000,
         ..Stats::default()
     };
-    let told = Told::from([
+    let told = Responses::from([
         (1, Ok(stats)),
         (2, Err(crate::admin::inquiry::Silence::Unreachable)),
     ]);

@@ -50,7 +50,7 @@ pub(super) fn run(arguments: &StatusArguments, output: Format) -> Result<(), Fai
 
 async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     let stats = inquire::through(client, &Question::Stats);
-    let (verdict, clocks, picture, stats) =
+    let (verdict, clocks, cluster_state, stats) =
         tokio::join!(survey::verdict(client), client.clocks(), glance(client), stats);
     let asked = client.status().await.map_err(failure)?;
     let verdict = verdict?;
@@ -58,7 +58,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         // A node of an older version has neither of these.
         warnings: warnings(&stats.unwrap_or_default(), meta::now()),
         clocks: clocks.unwrap_or_default(),
-        outlook: picture.and_then(|picture| outlook(&picture.ok()?, &verdict)),
+        outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state.ok()?, &verdict)),
         verdict,
         asked,
     })

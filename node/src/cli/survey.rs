@@ -5,13 +5,13 @@ use super::connect::failure;
 use super::inquire::understood;
 use super::meta;
 use super::meta::not_understood;
-use crate::admin::inquiry::{Question, Silence, Told, Used};
+use crate::admin::inquiry::{Question, Responses, Silence, Used};
 use crate::admin::legacy_report::{self, LegacyRange};
 use crate::admin::stats::Stats;
 use crate::exit::{Code, Failure};
 use crate::meta::{Answer, Query, Settings};
 use crate::placement::health::{Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of};
-use crate::placement::{Health, Picture, Range};
+use crate::placement::{ClusterState, Health, Range};
 use flotilla_client::{Client, Error, NodeRow, RangeRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,11 +26,11 @@ pub(super) async fn verdict(client: &Client) -> Result<Verdict, Failure> {
 }
 
 /// Returns the picture together with a survey, so that orders and explanations see lag and cut links.
-pub(super) async fn surveyed_picture(client: &Client) -> Result<Picture, Failure> {
-    let (picture, facts) = tokio::join!(picture(client), facts(client));
-    let mut picture = picture?;
-    picture.facts = Some(Arc::new(facts?));
-    Ok(picture)
+pub(super) async fn surveyed_state(client: &Client) -> Result<ClusterState, Failure> {
+    let (cluster_state, facts) = tokio::join!(cluster_state(client), facts(client));
+    let mut cluster_state = cluster_state?;
+    cluster_state.facts = Some(Arc::new(facts?));
+    Ok(cluster_state)
 }
 
 /// Returns the state and the addresses of the nodes without waiting for a survey. The map is empty if they are not known.
@@ -38,14 +38,14 @@ pub(super) async fn members(client: &Client) -> BTreeMap<u64, NodeFacts> {
     if let Ok(Some(facts)) = ask(client, false).await {
         return facts.nodes;
     }
-    let fleet = tokio::time::timeout(
+    let node_list = tokio::time::timeout(
         META_TIMEOUT,
-        meta::ask(client, &Query::Fleet { known_version: 0 }),
+        meta::ask(client, &Query::NodeList { known_version: 0 }),
     );
-    let Ok(Ok(Answer::Fleet(fleet))) = fleet.await else {
+    let Ok(Ok(Answer::NodeList(node_list))) = node_list.await else {
         return BTreeMap::new();
     };
-    let records = fleet.news.into_iter().flat_map(|news| news.nodes);
+    let records = node_list.news.into_iter().flat_map(|news| news.nodes);
     let members = records.map(|record| {
         let facts = NodeFacts {
             state: record.state,
@@ -81,7 +81,7 @@ async fn ask(client: &Client, fresh: bool) -> Result<Option<Facts>, Failure> {
 async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     let stats = super::inquire::through::<Stats>(client, &Question::Stats);
     let loads = super::inquire::through(client, &Question::Loads { idle: false });
-    let (status, nodes, ranges, picture, stats, loads) = tokio::join!(
+    let (status, nodes, ranges, cluster_state, stats, loads) = tokio::join!(
         client.status(),
         client.nodes(),
         client.ranges(),
@@ -92,12 +92,12 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     let observer = status.map_err(failure)?.node;
     let (nodes, ranges) = (nodes.map_err(failure)?, ranges.map_err(failure)?);
     // A version without a picture has no drains or rules that could be missed.
-    let is_confirmed = !matches!(picture, Some(Err(_)));
-    let picture = picture.and_then(Result::ok).unwrap_or_default();
+    let is_confirmed = !matches!(cluster_state, Some(Err(_)));
+    let cluster_state = cluster_state.and_then(Result::ok).unwrap_or_default();
     let facts = assemble(
         &nodes,
         &ranges,
-        &picture,
+        &cluster_state,
         &stats.unwrap_or_default(),
         &loads.unwrap_or_default(),
     );
@@ -112,11 +112,11 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
 fn assemble(
     nodes: &[NodeRow],
     rows: &[RangeRow],
-    picture: &Picture,
-    told: &Told<Stats>,
-    loads: &Told<Vec<Used>>,
+    cluster_state: &ClusterState,
+    told: &Responses<Stats>,
+    loads: &Responses<Vec<Used>>,
 ) -> Facts {
-    let ranges = legacy_ranges(rows, picture);
+    let ranges = legacy_ranges(rows, cluster_state);
     let stats: BTreeMap<u64, Stats> = told
         .iter()
         .filter_map(|(id, it)| Some((*id, it.clone().ok()?)))
@@ -151,12 +151,12 @@ fn assemble(
         }
     };
     let mut members: BTreeMap<u64, NodeFacts> = BTreeMap::new();
-    for (id, node) in &picture.nodes {
+    for (id, node) in &cluster_state.nodes {
         let facts = members.entry(*id).or_default();
-        (facts.state, facts.zone) = (node.state, zone_of(&node.labels, &picture.settings));
+        (facts.state, facts.zone) = (node.state, zone_of(&node.labels, &cluster_state.settings));
         facts.replaced_in_seconds = match node.health {
             Health::Live => None,
-            Health::Silent(seconds) => Some(picture.dead_after.saturating_sub(seconds)),
+            Health::Silent(seconds) => Some(cluster_state.dead_after.saturating_sub(seconds)),
             Health::Dead => Some(0),
         };
     }
@@ -169,7 +169,7 @@ fn assemble(
     }
     let Settings {
         replicas, is_paused, ..
-    } = picture.settings;
+    } = cluster_state.settings;
     Facts {
         nodes: members,
         ranges: RangeHomes::group(
@@ -184,9 +184,9 @@ fn assemble(
 }
 
 /// Returns the ranges of the node's list, and the meta group. The list has the newer leaders, and the picture knows the learners.
-fn legacy_ranges(rows: &[RangeRow], picture: &Picture) -> BTreeMap<u64, Range> {
+fn legacy_ranges(rows: &[RangeRow], cluster_state: &ClusterState) -> BTreeMap<u64, Range> {
     let ranges = rows.iter().map(|row| {
-        let known = picture.ranges.get(&row.id).cloned().unwrap_or_default();
+        let known = cluster_state.ranges.get(&row.id).cloned().unwrap_or_default();
         let homes: Vec<u64> = row.voters.iter().chain(&row.learners).copied().collect();
         let learners = known.learners.iter().chain(&row.learners).copied();
         let learners = learners.filter(|node| homes.contains(node)).collect();
@@ -200,7 +200,7 @@ fn legacy_ranges(rows: &[RangeRow], picture: &Picture) -> BTreeMap<u64, Range> {
             },
         )
     });
-    let meta = picture.ranges.get_key_value(&multiraft::GroupId::META.0);
+    let meta = cluster_state.ranges.get_key_value(&multiraft::GroupId::META.0);
     ranges
         .chain(meta.map(|(id, range)| (*id, range.clone())))
         .collect()
@@ -210,8 +210,8 @@ fn legacy_ranges(rows: &[RangeRow], picture: &Picture) -> BTreeMap<u64, Range> {
 pub(super) const GLANCE: Duration = Duration::from_secs(2);
 
 /// What the connected node knows of nodes and ranges.
-pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
-    let picture = client.picture().await.map_err(|error| match error {
+pub(super) async fn cluster_state(client: &Client) -> Result<ClusterState, Failure> {
+    let cluster_state = client.picture().await.map_err(|error| match error {
         error if error.is_unsupported() => Failure::new(
             Code::Failed,
             "the node that answers has an older version, which moves nothing",
@@ -222,14 +222,14 @@ pub(super) async fn picture(client: &Client) -> Result<Picture, Failure> {
         }
         error => failure(error),
     })?;
-    Picture::decode(&picture).ok_or_else(not_understood)
+    ClusterState::decode(&cluster_state).ok_or_else(not_understood)
 }
 
 /// The picture for commands that show it beside other things: a sentence if there is none. None: an older node has no picture.
-pub(super) async fn glance(client: &Client) -> Option<Result<Picture, String>> {
+pub(super) async fn glance(client: &Client) -> Option<Result<ClusterState, String>> {
     match tokio::time::timeout(GLANCE, client.picture()).await {
         Ok(Err(error)) if error.is_unsupported() => None,
-        Ok(Ok(picture)) => Picture::decode(&picture).map(Ok),
+        Ok(Ok(cluster_state)) => ClusterState::decode(&cluster_state).map(Ok),
         Ok(Err(Error::BadRequest(why))) => Some(Err(why)),
         Ok(Err(error)) => Some(Err(error.to_string())),
         Err(_) => Some(Err("the meta group does not answer".to_owned())),
@@ -243,7 +243,7 @@ mod tests {
     use crate::placement::testing::cluster;
 
     fn may_stop(stats: Option<[Stats; 3]>) -> (bool, Vec<u64>) {
-        let picture = cluster(3, 3);
+        let cluster_state = cluster(3, 3);
         let nodes = [1, 2, 3].map(|id| NodeRow {
             id,
             live: true,
@@ -258,7 +258,7 @@ mod tests {
         let told = (1..).zip(stats.into_iter().flatten().map(Ok)).collect();
         let verdict = judge(Facts {
             is_confirmed: true,
-            ..assemble(&nodes, &rows, &picture, &told, &Told::new())
+            ..assemble(&nodes, &rows, &cluster_state, &told, &Responses::new())
         });
         (
             verdict.is_healthy(),

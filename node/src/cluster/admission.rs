@@ -5,8 +5,8 @@
 //! met (`cluster_file.rs`). So an emptied, copied or rolled-back disk is refused by everyone who relied on it, also while the
 //! meta group has no quorum.
 
-use crate::cluster::cluster_file::{ClusterFile, Founding, Met};
-use crate::cluster::disk_history::{self, NOT_TOLD, Start, Wrong, short};
+use crate::cluster::cluster_file::{ClusterFile, Founding, KnownPeer};
+use crate::cluster::disk_history::{self, DiskMismatch, NOT_TOLD, Start, short};
 use crate::cluster::recovery;
 use crate::kv::feature_level::CURRENT_LEVEL;
 use crate::meta::Refused;
@@ -87,7 +87,7 @@ pub(crate) struct Admission {
     pub(crate) origin: u32,
     pub(crate) cluster_file: Arc<ClusterFile>,
     /// Told when a node called that is not known here.
-    pub(crate) strangers: Arc<Notify>,
+    pub(crate) unknown_nodes: Arc<Notify>,
     /// A node of another cluster, of the same CA, that knows this one.
     pub(crate) rival: Arc<OnceLock<NodeId>>,
 }
@@ -102,7 +102,7 @@ impl Gate for Admission {
     }
 
     fn unknown(&self, _node: NodeId) {
-        self.strangers.notify_one();
+        self.unknown_nodes.notify_one();
     }
 
     fn stranger(&self, node: NodeId, introduction: &[u8]) {
@@ -152,14 +152,14 @@ impl Gate for Admission {
         if let Some(why) = self.cluster_file.too_old(theirs.rules) {
             return Err(format!("node {} {why}", node.0));
         }
-        let shown = Met {
+        let shown = KnownPeer {
             rules: theirs.rules,
             starts: theirs.starts(incarnation, process),
-            ..Met::of(theirs.file, incarnation)
+            ..KnownPeer::of(theirs.file, incarnation)
         };
         let known = self.cluster_file.met(node);
         if let Some(wrong) = known.as_ref().and_then(|known| known.judge(&shown).err()) {
-            if let Wrong::Forgot(_) = wrong {
+            if let DiskMismatch::Forgot(_) = wrong {
                 self.cluster_file.bar(node, &shown.starts);
             }
             return Err(format!("node {} {wrong}", node.0));
@@ -171,14 +171,14 @@ impl Gate for Admission {
     }
 }
 
-impl Met {
+impl KnownPeer {
     /// Whether the node that is known so may introduce itself so.
-    fn judge(&self, shown: &Met) -> Result<(), Wrong> {
+    fn judge(&self, shown: &KnownPeer) -> Result<(), DiskMismatch> {
         let is_barred = |start: &Start| self.copies.contains(&start.process);
         if self.file != shown.file {
-            Err(Wrong::File)
+            Err(DiskMismatch::File)
         } else if shown.starts.iter().any(is_barred) {
-            Err(Wrong::Forgot(
+            Err(DiskMismatch::Forgot(
                 "comes with a disk that was refused before".to_owned(),
             ))
         } else {
@@ -199,7 +199,7 @@ mod tests {
         Admission {
             origin: 7,
             cluster_file: Arc::new(ClusterFile::open(directory, NodeId(1)).unwrap()),
-            strangers: Arc::default(),
+            unknown_nodes: Arc::default(),
             rival: Arc::default(),
         }
     }
@@ -321,17 +321,17 @@ mod tests {
         assert_eq!(first.admit(NodeId(2), 1, &old), Ok(()));
         assert_eq!(first.admit(NodeId(3), 1, &new(2_u128)), Ok(()));
         assert!(
-            !first.cluster_file.use_rules(CURRENT_LEVEL),
+            !first.cluster_file.use_level(CURRENT_LEVEL),
             "node 2 would not understand"
         );
         assert_eq!(first.admit(NodeId(2), 2, &new(1_u128)), Ok(()));
         assert_eq!(first.admit(NodeId(2), 3, &old), Ok(()), "nothing was used yet");
         assert_eq!(first.admit(NodeId(2), 4, &new(1_u128)), Ok(()));
-        assert!(first.cluster_file.use_rules(CURRENT_LEVEL));
+        assert!(first.cluster_file.use_level(CURRENT_LEVEL));
         for admission in [first, admission()] {
             let why = admission.admit(NodeId(2), 5, &old).unwrap_err();
             assert!(why.contains("older version"), "{why}");
-            assert!(admission.cluster_file.use_rules(CURRENT_LEVEL));
+            assert!(admission.cluster_file.use_level(CURRENT_LEVEL));
         }
     }
 

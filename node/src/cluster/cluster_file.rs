@@ -28,7 +28,7 @@ const FILE: &str = "cluster.json";
 /// Of a node whose logs the first version understands.
 const FORMAT: u32 = 1;
 /// The same text where newer rules are in use: the first version knows no other form than its own, and would skip commands.
-const FORMAT_OF_RULES: u32 = 2;
+const FORMAT_WITH_LEVEL: u32 = 2;
 /// On a full disk it is tried again this often whether newer rules can be written down.
 const RULES_PAUSE: Duration = Duration::from_secs(10);
 /// A node that no process with today's rules ever met is taken for gone after this long, and does not keep newer rules out of use. If it
@@ -56,7 +56,7 @@ pub(crate) struct Notes {
     meta: Option<String>,
     /// The other nodes, as they were met.
     #[serde(default)]
-    met: BTreeMap<u64, Met>,
+    met: BTreeMap<u64, KnownPeer>,
     /// The rules that commands in the logs need: nodes that apply them by older ones are refused.
     #[serde(default)]
     rules: u16,
@@ -86,7 +86,7 @@ pub(crate) struct Notes {
 
 /// A node that said hello, or that the meta group knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Met {
+pub(crate) struct KnownPeer {
     /// The uuid of its state file, as hex digits. It never changes: another file needs another node id.
     pub(crate) file: String,
     /// The highest incarnation it was seen with.
@@ -152,7 +152,7 @@ impl Notes {
     }
 
     fn declare_lost(&mut self, node: u64) {
-        let met = self.met.entry(node).or_insert_with(|| Met::of(0, 0));
+        let met = self.met.entry(node).or_insert_with(|| KnownPeer::of(0, 0));
         (met.incarnation, met.rules) = (LOST, CURRENT_LEVEL);
         met.starts.clear();
     }
@@ -169,15 +169,15 @@ impl Notes {
         let met = self
             .met
             .entry(node.member.node.0)
-            .or_insert_with(|| Met::of(file, 0));
+            .or_insert_with(|| KnownPeer::of(file, 0));
         met.address.clone_from(&node.member.addresses.quic);
     }
 }
 
-impl Met {
+impl KnownPeer {
     /// A node with this file, seen with this incarnation at most.
-    pub(crate) fn of(file: u128, incarnation: u64) -> Met {
-        Met {
+    pub(crate) fn of(file: u128, incarnation: u64) -> KnownPeer {
+        KnownPeer {
             file: hex(&file.to_be_bytes()),
             incarnation,
             address: String::new(),
@@ -317,8 +317,8 @@ impl ClusterFile {
 
     /// Whether commands that need these rules may be proposed: all known nodes have them. From the first yes on they are in
     /// use, durably, and a node that comes with older ones is refused. Cheap once they are.
-    pub(crate) fn use_rules(&self, rules: u16) -> bool {
-        if self.needed_rules() >= rules {
+    pub(crate) fn use_level(&self, rules: u16) -> bool {
+        if self.needed_level() >= rules {
             return true;
         }
         let unwritten = *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
@@ -343,18 +343,18 @@ impl ClusterFile {
     }
 
     /// The rules that are in use; 0: the first ones.
-    pub(crate) fn needed_rules(&self) -> u16 {
+    pub(crate) fn needed_level(&self) -> u16 {
         self.rules.load(Ordering::Relaxed)
     }
 
     /// These rules are in use in the cluster. False: that cannot be written down.
     pub(crate) fn need_rules(&self, rules: u16) -> bool {
-        if self.needed_rules() >= rules {
+        if self.needed_level() >= rules {
             return true;
         }
         let written = self.change(|notes| {
             notes.rules = notes.rules.max(rules);
-            notes.format = FORMAT_OF_RULES;
+            notes.format = FORMAT_WITH_LEVEL;
         });
         if let Err(error) = &written {
             tracing::warn!(%error, path = %self.path.display(), "newer forms of commands are not used yet");
@@ -367,13 +367,13 @@ impl ClusterFile {
 
     /// It was let in before newer rules came into use, and does not have them.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
-        let needed = self.needed_rules();
+        let needed = self.needed_level();
         needed > 0 && self.lock().met.get(&node.0).is_some_and(|met| met.rules < needed)
     }
 
     /// Why a node with these rules must not be let in.
     pub(crate) fn too_old(&self, rules: u16) -> Option<String> {
-        let needed = self.needed_rules();
+        let needed = self.needed_level();
         let says = || {
             format!(
                 "runs an older version of flotilla, which does not know all commands in the logs of this cluster (rules \
@@ -622,7 +622,7 @@ impl ClusterFile {
     }
 
     /// What is known of another node.
-    pub(crate) fn met(&self, node: NodeId) -> Option<Met> {
+    pub(crate) fn met(&self, node: NodeId) -> Option<KnownPeer> {
         let mut met = self.lock().met.get(&node.0).cloned()?;
         let heard = self.heard().records.get(&node.0).copied();
         met.record = met.record.max(heard.unwrap_or_default());
@@ -683,11 +683,11 @@ impl ClusterFile {
     }
 
     /// Remembers what another node showed. As durable as the disk allows: in memory it is known in any case.
-    pub(crate) fn meet(&self, node: NodeId, shown: Met) {
+    pub(crate) fn meet(&self, node: NodeId, shown: KnownPeer) {
         self.heard().met.insert(node.0);
         let meet = |notes: &mut Notes| {
             let known = notes.met.entry(node.0).or_insert_with(|| shown.clone());
-            *known = Met {
+            *known = KnownPeer {
                 address: std::mem::take(&mut known.address),
                 record: known.record,
                 copies: std::mem::take(&mut known.copies),
@@ -716,7 +716,7 @@ impl ClusterFile {
 
 fn understand(text: &[u8]) -> Result<Notes, String> {
     let notes: Notes = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    if ![FORMAT, FORMAT_OF_RULES].contains(&notes.format) {
+    if ![FORMAT, FORMAT_WITH_LEVEL].contains(&notes.format) {
         return Err(format!("its format {} is not known", notes.format));
     }
     let groups = notes.founding.iter().flat_map(|founding| &founding.groups);
@@ -804,10 +804,10 @@ mod tests {
         let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         cluster_file.begin(1, 0).unwrap();
         assert_eq!(format(), 1, "it may go back as long as nothing new was used");
-        assert!(cluster_file.use_rules(CURRENT_LEVEL));
+        assert!(cluster_file.use_level(CURRENT_LEVEL));
         assert_eq!(format(), 2);
         let again = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
-        assert_eq!(again.needed_rules(), CURRENT_LEVEL);
+        assert_eq!(again.needed_level(), CURRENT_LEVEL);
     }
 
     #[test]
@@ -833,9 +833,9 @@ mod tests {
     fn a_node_that_was_lost_with_an_older_version_does_not_keep_newer_rules_out_for_ever() {
         let directory = tempfile::tempdir().unwrap();
         let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
-        let old = |file| Met {
+        let old = |file| KnownPeer {
             rules: 1,
-            ..Met::of(file, 1)
+            ..KnownPeer::of(file, 1)
         };
         cluster_file
             .change(|notes| drop(notes.met.insert(2, old(7))))
@@ -852,17 +852,17 @@ mod tests {
     fn an_older_node_that_has_left_does_not_delay_newer_rules() {
         let directory = tempfile::tempdir().unwrap();
         let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
-        let old = || Met {
+        let old = || KnownPeer {
             rules: CURRENT_LEVEL - 1,
-            ..Met::of(7, 1)
+            ..KnownPeer::of(7, 1)
         };
         cluster_file
             .change(|notes| drop(notes.met.insert(2, old())))
             .unwrap();
         cluster_file.meet(NodeId(2), old());
-        assert!(!cluster_file.use_rules(CURRENT_LEVEL));
+        assert!(!cluster_file.use_level(CURRENT_LEVEL));
         cluster_file.change(|notes| notes.left.extend([2])).unwrap();
-        assert!(cluster_file.use_rules(CURRENT_LEVEL));
+        assert!(cluster_file.use_level(CURRENT_LEVEL));
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub(crate) struct Start {
 
 /// Why the process that tells of these starts, of which the last is its own, must not speak for its node.
 #[derive(Debug, Error, PartialEq, Eq)]
-pub(crate) enum Wrong {
+pub(crate) enum DiskMismatch {
     /// Its disk is not that of the node.
     #[error("{OTHER_FILE}: a disk that was lost or emptied comes back as a new node, with an unused id")]
     File,
@@ -88,15 +88,15 @@ pub(crate) enum Wrong {
 }
 
 /// Compares what a disk tells with the starts that were seen and with the newest durable record that was heard of.
-pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -> Result<(), Wrong> {
+pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -> Result<(), DiskMismatch> {
     let Some(now) = told.last() else { return Ok(()) };
     if now.incarnation < newest {
         return Err(match seen.contains(now) {
-            true => Wrong::Older {
+            true => DiskMismatch::Older {
                 newer: newest,
                 older: now.incarnation,
             },
-            false => Wrong::Forgot(format!(
+            false => DiskMismatch::Forgot(format!(
                 "comes with start {} of its node file, but was seen with {newest}",
                 now.incarnation
             )),
@@ -111,11 +111,11 @@ pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -
             "was seen with another start {} of its node file",
             twin.incarnation
         );
-        return Err(Wrong::Forgot(why));
+        return Err(DiskMismatch::Forgot(why));
     }
     let next = told.iter().find(|start| start.incarnation > newest);
     match next {
-        Some(next) if next.record < heard => Err(Wrong::Forgot(format!(
+        Some(next) if next.record < heard => Err(DiskMismatch::Forgot(format!(
             "began start {} with record {} of its log, and had told of record {heard} before",
             next.incarnation, next.record
         ))),
@@ -134,12 +134,12 @@ mod tests {
         assert_eq!(Rejection::parse(old), Rejection::OtherFile);
         assert_eq!(Rejection::parse("node 3 is not a member"), Rejection::Other);
         assert!(
-            Wrong::File
+            DiskMismatch::File
                 .to_string()
                 .contains("is known with another node file")
         );
         assert!(
-            Wrong::Forgot(String::new())
+            DiskMismatch::Forgot(String::new())
                 .to_string()
                 .contains("this process must end")
         );
@@ -190,7 +190,7 @@ mod tests {
         }
         assert_eq!(
             compare(&first, 2, 9, &first[..1]),
-            Err(Wrong::Older { newer: 2, older: 1 })
+            Err(DiskMismatch::Older { newer: 2, older: 1 })
         );
     }
 }

@@ -4,7 +4,7 @@
 //! very node that leads it, and its calls are refused until it is known.
 
 use super::{ANSWER_TIMEOUT, live_peers};
-use crate::meta::Fleet;
+use crate::meta::NodeList;
 use bytes::Bytes;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ const QUESTION: u8 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Gossip {
     /// The nodes, if this node knows a newer version than the asker.
-    pub(crate) fleet: Option<Fleet>,
+    pub(crate) node_list: Option<NodeList>,
     /// The nodes that it is linked to.
     links: BTreeSet<u64>,
 }
@@ -52,7 +52,7 @@ pub(crate) async fn ask(transport: &Transport, node: NodeId, known_version: u64)
 
 /// Answers questions.
 pub(crate) struct GossipSource {
-    pub(crate) fleet: watch::Receiver<Fleet>,
+    pub(crate) node_list: watch::Receiver<NodeList>,
     pub(crate) transport: Weak<Transport>,
 }
 
@@ -65,7 +65,8 @@ impl GossipSource {
         };
         let links = self.transport.upgrade().map(|transport| live_peers(&transport));
         let gossip = Gossip {
-            fleet: Some(self.fleet.borrow().clone()).filter(|fleet| fleet.version > known_version),
+            node_list: Some(self.node_list.borrow().clone())
+                .filter(|node_list| node_list.version > known_version),
             links: links.into_iter().flatten().map(|node| node.0).collect(),
         };
         let answer = postcard::to_stdvec(&gossip).expect("plain data always has a byte form");
@@ -84,15 +85,15 @@ mod tests {
 
     #[test]
     fn only_what_is_newer_is_told_and_only_to_who_asks() {
-        let fleet = Fleet {
+        let node_list = NodeList {
             version: 7,
-            ..Fleet::default()
+            ..NodeList::default()
         };
         let source = GossipSource {
-            fleet: watch::Sender::new(fleet.clone()).subscribe(),
+            node_list: watch::Sender::new(node_list.clone()).subscribe(),
             transport: Weak::new(),
         };
-        assert_eq!(asked(&source, 6).fleet, Some(fleet));
+        assert_eq!(asked(&source, 6).node_list, Some(node_list));
         assert_eq!(asked(&source, 7), Gossip::default());
         for other in [&b""[..], &[QUESTION], &[1; 9], &[QUESTION; 10]] {
             assert_eq!(source.answer(other), None);
@@ -102,7 +103,7 @@ mod tests {
     #[test]
     fn a_node_reaches_others_when_it_is_linked_to_each() {
         let gossip = Gossip {
-            fleet: None,
+            node_list: None,
             links: BTreeSet::from([1, 3]),
         };
         assert!(gossip.reaches([NodeId(3), NodeId(1)].iter()));

@@ -96,7 +96,7 @@ impl Heartbeater {
             clock: wall_clock(),
             record: self.store.upgrade().map_or(0, |store| store.last_record()),
             rules: CURRENT_LEVEL,
-            needed: self.cluster_file.needed_rules(),
+            needed: self.cluster_file.needed_level(),
             time: self.expiries.time(self.host_clock),
         };
         ours.encode(self.fitness.condition())
@@ -233,7 +233,7 @@ fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::cluster_file::Met;
+    use crate::cluster::cluster_file::KnownPeer;
 
     #[test]
     fn a_pulse_is_answered_with_ones_own_and_nothing_else_is() {
@@ -254,7 +254,7 @@ mod tests {
             needed: CURRENT_LEVEL,
             time: 1,
         };
-        heartbeater.cluster_file.meet(NodeId(2), Met::of(7, 1));
+        heartbeater.cluster_file.meet(NodeId(2), KnownPeer::of(7, 1));
         let condition = Condition {
             faults: 5,
             log_write_us: 300,
@@ -268,7 +268,7 @@ mod tests {
         let met = heartbeater.cluster_file.met(NodeId(2)).expect("it was met");
         assert_eq!(met.record, 2, "an older copy of its disk is known by that");
         assert_eq!(
-            heartbeater.cluster_file.needed_rules(),
+            heartbeater.cluster_file.needed_level(),
             CURRENT_LEVEL,
             "older nodes are kept out here, too"
         );

@@ -344,10 +344,10 @@ pub(crate) async fn receive(
     }
     let joined = async {
         client.join(newcomer.file, newcomer.member).await?;
-        client.fleet(0).await
+        client.node_list(0).await
     };
     match joined.await {
-        Ok(fleet) => match fleet.news.and_then(|news| Some((news.nodes, news.meta?))) {
+        Ok(node_list) => match node_list.news.and_then(|news| Some((news.nodes, news.meta?))) {
             Some((nodes, meta)) if is_registered(own, &nodes) => {
                 Reception::Welcome(Welcome { origin, nodes, meta })
             }

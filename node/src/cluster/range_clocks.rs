@@ -5,7 +5,7 @@ use super::clocks::{Clocks, WRONG_MS};
 use crate::kv::StringCommand;
 use crate::kv::clock_repair::Repair;
 use crate::kv::feature_level::FENCING_LEVEL;
-use crate::pace::confirmation::Confidence;
+use crate::range_clock::confirmation::Confidence;
 use crate::service::{Kind, Request, Target, ask};
 use bytes::Bytes;
 use multiraft::{Clock, GroupId, Outcome};

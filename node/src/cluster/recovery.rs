@@ -6,7 +6,7 @@
 use crate::cluster::cluster_file::ClusterFile;
 use crate::meta::limits::GRANT_IDS_MAX;
 use crate::meta::record::{LOST_LABEL, is_out};
-use crate::meta::{Command, Ending, Failed, Fleet, NodeState, OperationState};
+use crate::meta::{Command, Ending, Failed, NodeList, NodeState, OperationState};
 use crate::meta_client::MetaClient;
 use multiraft::NodeId;
 use std::collections::BTreeMap;
@@ -63,8 +63,8 @@ pub(crate) async fn finish(client: &MetaClient, notes: &ClusterFile, node: NodeI
 }
 
 /// Returns the commands that the meta group still needs in order to know which nodes were declared lost.
-pub(crate) fn undeclared(notes: &ClusterFile, fleet: &Fleet) -> Vec<Command> {
-    let records = fleet.news.iter().flat_map(|news| &news.nodes);
+pub(crate) fn undeclared(notes: &ClusterFile, node_list: &NodeList) -> Vec<Command> {
+    let records = node_list.news.iter().flat_map(|news| &news.nodes);
     let mut commands = Vec::new();
     for record in records.filter(|record| record.state != NodeState::Left) {
         let node = record.member.node;

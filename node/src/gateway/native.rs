@@ -45,7 +45,7 @@ pub trait Admin: Send + Sync {
     /// Whether the nodes' wall clocks agree.
     fn clocks(&self) -> Vec<ClockRow>;
     /// What is known where replicas and leaders are placed.
-    fn picture(&self, client: Option<SocketAddr>, done: Done);
+    fn cluster_state(&self, client: Option<SocketAddr>, done: Done);
     /// Checks an order that came without a condition, and submits it with one.
     fn order(
         self: Arc<Self>,
@@ -189,7 +189,7 @@ impl<R: Reply> Native<R> {
             Aside::Answer(response) => reply.send(response.encode_in(version)),
             Aside::Ranges => admin.ranges(done(reply)),
             Aside::Replica(range) => admin.replica(range, done(reply)),
-            Aside::Picture => admin.picture(client, done(reply)),
+            Aside::Picture => admin.cluster_state(client, done(reply)),
             Aside::Order(command, timeout) => {
                 let done = move |outcome| reply.send(answers::encode(&Asked::Meta, outcome, version));
                 admin.clone().order(client, *command, timeout, Box::new(done));
@@ -395,7 +395,7 @@ impl<R> Inner<R> {
             Ok(command) if !command.is_order() => Err(bad_request(
                 "only nodes themselves say this to the meta group".to_owned(),
             )),
-            Ok(command) if command.rules() > 0 && !self.service.allows(command.rules()) => {
+            Ok(command) if command.feature_level() > 0 && !self.service.allows(command.feature_level()) => {
                 Err(bad_request(meta::Failed::Outdated.to_string()))
             }
             Ok(_) => Ok(()),

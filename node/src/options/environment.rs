@@ -9,11 +9,10 @@ const PREFIX: &str = "FLOTILLA_";
 /// What the command line reads besides the table's; a test in `cli` compares.
 pub(crate) const OF_COMMANDS: [&str; 7] = ["CA", "CERT", "CONFIG", "ENDPOINTS", "KEY", "OUTPUT", "TIMEOUT"];
 /// What the project's own tests read.
-const OF_TESTS: [&str; 8] = [
+const OF_TESTS: [&str; 7] = [
     "CHAOS_SEED",
     "CHAOS_SEEDS",
     "LEDGER",
-    "ORDEAL_SEED",
     "RUN_SEED",
     "SEED",
     "TESTS_",
@@ -21,7 +20,7 @@ const OF_TESTS: [&str; 8] = [
 ];
 
 /// What to say of the variables that begin like ours and that nothing reads.
-pub(crate) fn strangers(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
+pub(crate) fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
     let texts = variables.map(|pair| {
         (
             pair.0.to_string_lossy().into_owned(),
@@ -74,7 +73,7 @@ mod tests {
     use super::*;
 
     fn said(name: &str, value: &str) -> Vec<String> {
-        strangers(std::iter::once((name.into(), value.into())))
+        unknown_variables(std::iter::once((name.into(), value.into())))
     }
 
     #[test]

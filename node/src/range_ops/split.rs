@@ -169,12 +169,12 @@ impl<'a> Split<'a> {
 impl Part<'_> {
     fn bear(&self, parent: &RangeDescriptor, membership: &Membership, end: Option<Bytes>) -> NewRange {
         let ids = (1..).map(|number| ReplicaId(self.group + number));
-        let heirs: BTreeMap<ReplicaId, ReplicaId> = parent.replicas.keys().copied().zip(ids).collect();
-        let of = |replicas: &mut dyn Iterator<Item = &ReplicaId>| replicas.map(|id| heirs[id]).collect();
+        let successors: BTreeMap<ReplicaId, ReplicaId> = parent.replicas.keys().copied().zip(ids).collect();
+        let of = |replicas: &mut dyn Iterator<Item = &ReplicaId>| replicas.map(|id| successors[id]).collect();
         let nodes: BTreeMap<ReplicaId, NodeId> = parent
             .replicas
             .iter()
-            .map(|(id, node)| (heirs[id], *node))
+            .map(|(id, node)| (successors[id], *node))
             .collect();
         NewRange {
             membership: Membership {

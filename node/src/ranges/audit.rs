@@ -22,7 +22,7 @@ const FIRST: Duration = Duration::from_secs(60);
 /// How often to look for ranges that are due, at most and at least.
 const LOOKS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(60)];
 /// How long one entry may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a replica tries to say what it found: without it the others may still know enough.
 const SAYINGS_MAX: u32 = 5;
 
@@ -43,10 +43,10 @@ impl Auditor {
         self.audits.tell(move |finding| {
             let _ = found.send(finding); // nobody listens once the node stops
         });
-        tokio::join!(self.heed(findings), self.begin());
+        tokio::join!(self.set_level_check(findings), self.begin());
     }
 
-    async fn heed(&self, mut findings: UnboundedReceiver<Finding>) {
+    async fn set_level_check(&self, mut findings: UnboundedReceiver<Finding>) {
         while let Some(finding) = findings.recv().await {
             match finding {
                 Finding::Summed {
@@ -182,7 +182,7 @@ async fn ask(service: &Arc<dyn Service>, group: GroupId, payload: Bytes) -> Opti
         target: Target::Group(group),
         kind: Kind::Write,
         payload,
-        timeout: PATIENCE,
+        timeout: PROPOSAL_TIMEOUT,
     };
     match service::ask(service, request).await {
         Some(Outcome::Answered(answer)) => Answer::decode(&answer),

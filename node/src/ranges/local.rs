@@ -32,7 +32,7 @@ pub trait Local {
     fn change(&self, group: GroupId, changes: Vec<MemberChange>)
     -> impl Future<Output = Result<(), Failure>>;
     /// As `Raft::transfer_leadership`.
-    fn transfer(&self, group: GroupId, heir: ReplicaId) -> impl Future<Output = Result<(), Failure>>;
+    fn transfer(&self, group: GroupId, successor: ReplicaId) -> impl Future<Output = Result<(), Failure>>;
     /// The other nodes that there is a link to.
     fn live(&self) -> BTreeSet<NodeId>;
     /// The other nodes that say that their disks are nearly full.
@@ -82,8 +82,8 @@ impl Local for Process {
         self.rafts.of(group).change_membership(changes).await
     }
 
-    async fn transfer(&self, group: GroupId, heir: ReplicaId) -> Result<(), Failure> {
-        self.rafts.of(group).transfer_leadership(heir).await
+    async fn transfer(&self, group: GroupId, successor: ReplicaId) -> Result<(), Failure> {
+        self.rafts.of(group).transfer_leadership(successor).await
     }
 
     fn live(&self) -> BTreeSet<NodeId> {

@@ -127,7 +127,7 @@ impl Merger {
             };
             let merged = self.client.merged(vec![into]).await;
             match merged.map_err(|why| why.to_string())?.first() {
-                Some((_, heir)) => into = *heir,
+                Some((_, successor)) => into = *successor,
                 None => return Err(why),
             }
         }
@@ -140,8 +140,8 @@ impl Merger {
             right: right.0,
             frozen: 0,
         };
-        if let (heir, Answer::Absorbed(_)) = self.ask_left(into, &is_over).await? {
-            return self.end(right, heir).await;
+        if let (successor, Answer::Absorbed(_)) = self.ask_left(into, &is_over).await? {
+            return self.end(right, successor).await;
         }
         let again = Merge::Freeze {
             generation: 0,

@@ -8,7 +8,7 @@ use crate::cluster::{gossip, live_peers, recovery};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::encoding::Described;
 use crate::meta::{
-    Addresses, Command, Failed, Fleet, KnownRange, Member, NodeRecord, NodeState, Placement, Refused,
+    Addresses, Command, Failed, KnownRange, Member, NodeList, NodeRecord, NodeState, Placement, Refused,
     Reported,
 };
 use crate::meta_client::{Due, Ids, MetaClient};
@@ -36,7 +36,7 @@ const MAP_INTERVAL: Duration = Duration::from_secs(5);
 /// For this long after its start, a node of a recovered cluster reads the map whenever it has changed.
 const AFTER_RECOVERY: Duration = Duration::from_secs(60);
 /// How long one request to the meta group may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What it works with.
 pub(crate) struct MetaSync {
@@ -54,11 +54,11 @@ pub(crate) struct MetaSync {
     /// What is to be reported.
     pub(crate) due: Arc<Due>,
     /// The nodes as the meta group told last.
-    pub(crate) fleet: watch::Sender<Fleet>,
+    pub(crate) node_list: watch::Sender<NodeList>,
     /// What it wants moved.
     pub(crate) placement: watch::Sender<Option<Placement>>,
     /// A node called that is not known here.
-    pub(crate) strangers: Arc<Notify>,
+    pub(crate) unknown_nodes: Arc<Notify>,
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) transport: Weak<Transport>,
     /// Nodes whose addresses the options say.
@@ -82,18 +82,23 @@ struct Done {
 impl MetaSync {
     /// Runs until it is dropped.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.attend(), self.listen(), self.report(), self.heed());
+        tokio::join!(
+            self.attend(),
+            self.listen(),
+            self.report(),
+            self.watch_rejections()
+        );
     }
 
     /// Who speaks for a disk that is a copy, or older than others know, ends before it does harm.
-    async fn heed(&self) {
+    async fn watch_rejections(&self) {
         loop {
             let links = self.transport.upgrade().map(|transport| transport.links());
             let links = links.unwrap_or_default();
             if let Some(why) = rejection(&links, Rejection::RolledBack) {
                 leave(self.member.node, why);
             }
-            self.heed_other_file(&links);
+            self.exit_if_file_differs(&links);
             self.yield_to_rivals();
             tokio::time::sleep(GATHER).await; // pace: links change when they like
         }
@@ -124,14 +129,14 @@ impl MetaSync {
     /// Asks the linked nodes who it is that calls and is not known here: the meta group may be led by that very node.
     async fn listen(&self) {
         loop {
-            self.strangers.notified().await;
+            self.unknown_nodes.notified().await;
             if let Some(transport) = self.transport.upgrade() {
                 for peer in live_peers(&transport) {
-                    let known = self.fleet.borrow().version;
+                    let known = self.node_list.borrow().version;
                     let told = gossip::ask(&transport, peer, known).await;
-                    told.and_then(|told| told.fleet)
+                    told.and_then(|told| told.node_list)
                         .into_iter()
-                        .for_each(|fleet| self.hear(fleet));
+                        .for_each(|node_list| self.hear(node_list));
                 }
             }
             tokio::time::sleep(GATHER).await; // pace: who is refused calls again and again
@@ -141,7 +146,7 @@ impl MetaSync {
     async fn attend(&self) {
         let mut done = Done::default();
         loop {
-            self.heed_refusals(done.has_joined);
+            self.exit_if_refused(done.has_joined);
             match self.visit(&mut done).await {
                 Err(Failed::Refused(
                     why @ (Refused::UsedNode { .. } | Refused::UsedFile { .. } | Refused::Left { .. }),
@@ -151,7 +156,7 @@ impl MetaSync {
                 Err(why) => {
                     tracing::debug!(node = self.member.node.0, %why, "the meta group is asked again");
                     // It may have left all nodes that it is looked for on: the others know where it is.
-                    self.strangers.notify_one();
+                    self.unknown_nodes.notify_one();
                 }
                 Ok(()) => {}
             }
@@ -176,7 +181,7 @@ impl MetaSync {
     /// A node that the others know by another disk has forgotten what it promised them. They do not let it near them, so that it can do
     /// no harm; it says why, and ends. If it was empty at its start it does so although another node is linked: that one may have been
     /// emptied, too, and both would begin a cluster beside the one that has the data.
-    fn heed_other_file(&self, links: &[LinkStats]) {
+    fn exit_if_file_differs(&self, links: &[LinkStats]) {
         let is_linked = links
             .iter()
             .any(|link| matches!(link.state, LinkState::Up { .. }));
@@ -198,7 +203,7 @@ impl MetaSync {
     }
 
     /// A node without a past whom nobody lets in ends, whatever the reason. Once it has joined, old refusals say nothing.
-    fn heed_refusals(&self, has_joined: bool) {
+    fn exit_if_refused(&self, has_joined: bool) {
         let transport = self.transport.upgrade().filter(|_| self.is_new && !has_joined);
         let Some(transport) = transport else { return };
         let links = transport.links();
@@ -216,22 +221,22 @@ impl MetaSync {
     }
 
     async fn visit(&self, done: &mut Done) -> Result<(), Failed> {
-        let known = self.fleet.borrow().version;
-        let mut fleet = self.client.fleet(known).await?;
-        if fleet.version == 0 {
+        let known = self.node_list.borrow().version;
+        let mut node_list = self.client.node_list(known).await?;
+        if node_list.version == 0 {
             self.found().await?;
         }
         if !done.has_joined {
             self.client.join(self.file, self.member.clone()).await?;
             done.has_joined = true;
             tracing::info!(node = self.member.node.0, "the meta group knows this node");
-            fleet = self.client.fleet(known).await?;
+            node_list = self.client.node_list(known).await?;
         }
-        let ranges = fleet.ranges;
-        self.hear(fleet);
+        let ranges = node_list.ranges;
+        self.hear(node_list);
         self.forget_left();
         recovery::finish(&self.client, &self.cluster_file, self.member.node).await?;
-        let lost = recovery::undeclared(&self.cluster_file, &self.fleet.borrow());
+        let lost = recovery::undeclared(&self.cluster_file, &self.node_list.borrow());
         recovery::declare(&self.client, &lost).await?;
         let is_outdated = self.view.is_outdated(ranges);
         let learn = |ranges: &[RangeDescriptor]| self.view.learn(ranges);
@@ -290,27 +295,27 @@ impl MetaSync {
         }
     }
 
-    fn hear(&self, mut fleet: Fleet) {
-        if fleet.version < self.fleet.borrow().version {
+    fn hear(&self, mut node_list: NodeList) {
+        if node_list.version < self.node_list.borrow().version {
             return; // another node has told more meanwhile
         }
-        if let Some(news) = &fleet.news {
+        if let Some(news) = &node_list.news {
             self.cluster_file.hear(news);
             self.view
                 .learn(&news.meta.iter().map(|meta| meta.0.clone()).collect::<Vec<_>>());
             news.nodes.iter().for_each(|node| self.meet(node));
         }
-        let before = self.fleet.borrow().clone();
-        if before.version > 0 && before.resync != fleet.resync {
+        let before = self.node_list.borrow().clone();
+        if before.version > 0 && before.resync != node_list.resync {
             self.view
                 .led_here()
                 .into_iter()
                 .for_each(|group| self.due.note(group));
         }
-        fleet.news = fleet.news.or(before.news);
-        self.fleet.send_if_modified(|known| {
-            let is_new = *known != fleet;
-            *known = fleet;
+        node_list.news = node_list.news.or(before.news);
+        self.node_list.send_if_modified(|known| {
+            let is_new = *known != node_list;
+            *known = node_list;
             is_new
         });
     }
@@ -320,8 +325,8 @@ impl MetaSync {
         let Some(transport) = self.transport.upgrade() else {
             return;
         };
-        let fleet = self.fleet.borrow();
-        let nodes = fleet.news.iter().flat_map(|news| &news.nodes);
+        let node_list = self.node_list.borrow();
+        let nodes = node_list.news.iter().flat_map(|news| &news.nodes);
         for NodeRecord { member, .. } in nodes.filter(|node| node.state == NodeState::Left) {
             if !transport.is_up(member.node) {
                 transport.remove_peer(member.node);

@@ -18,8 +18,8 @@ const STATUS_LOOKS: usize = 20;
 pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: &BTreeSet<NodeId>) {
     for group in view.led_here_with(live) {
         let status = status_of(&host.raft(group));
-        if let Some(target) =
-            status.and_then(|status| heir(group, &status, fit).or_else(|| heir(group, &status, live)))
+        if let Some(target) = status
+            .and_then(|status| successor(group, &status, fit).or_else(|| successor(group, &status, live)))
         {
             host.intake().order(Control::Transfer {
                 group,
@@ -31,7 +31,7 @@ pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: 
 }
 
 /// A voter on one of these nodes that has all that it can have. Groups choose differently: nobody gets all leaderships of a node.
-pub fn heir(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> Option<ReplicaId> {
+pub fn successor(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> Option<ReplicaId> {
     let is_fit = |peer: &&PeerStatus| {
         let home = status.membership.nodes.get(&peer.id);
         let is_voter = status.membership.voters.contains(&peer.id);

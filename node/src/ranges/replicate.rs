@@ -8,7 +8,8 @@
 
 use crate::meta::limits::MERGED_BYTES_MAX;
 use crate::meta::{
-    Ending, Failed, Fleet, NodeState, Operation, OperationKind, OperationState, Placement, Planned, Refused,
+    Ending, Failed, NodeList, NodeState, Operation, OperationKind, OperationState, Placement, Planned,
+    Refused,
 };
 use crate::meta_client::{Due, MetaClient};
 use crate::placement::steps::{Nodes, Places, Step, carry_out, complete, fence};
@@ -28,7 +29,7 @@ const AT_ONCE: usize = 32;
 /// After what time to come back to ranges that nobody could be found for.
 pub const LATER: Duration = Duration::from_secs(5);
 /// Learners vote after this time even if their nodes do not reach each other: one voter is worse.
-const LINK_PATIENCE: Duration = Duration::from_secs(10);
+const LINK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often another node is asked to lead before the operation fails.
 const HAND_OVERS_MAX: u32 = 3;
 /// From one time to the next: a hand-over may take an election timeout, and writes wait meanwhile.
@@ -49,7 +50,7 @@ pub struct Replicator<L> {
     /// Its replicas, links and clock.
     pub local: L,
     /// The nodes as the meta group told last.
-    pub fleet: watch::Receiver<Fleet>,
+    pub node_list: watch::Receiver<NodeList>,
     /// What the meta group wants moved, as it was told last; None: it was not heard yet.
     pub placement: watch::Receiver<Option<Placement>>,
     /// Ranges to look at: their leader or their replicas have changed.
@@ -115,14 +116,14 @@ impl Task {
 impl Replicator<Process> {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut fleet, mut placement) = (self.fleet.clone(), self.placement.clone());
+        let (mut node_list, mut placement) = (self.node_list.clone(), self.placement.clone());
         let mut again = tokio::time::interval(LATER);
         let (mut at_work, mut tended) = (JoinSet::<(GroupId, bool)>::new(), BTreeSet::new());
         let (mut unsettled, mut known) = (BTreeSet::new(), None);
         loop {
             let mut frozen = Vec::new();
             tokio::select! {
-                changed = fleet.changed() => {
+                changed = node_list.changed() => {
                     if changed.is_err() {
                         return;
                     }
@@ -221,7 +222,7 @@ impl<L: Local> Replicator<L> {
             let Some(mut status) = self.local.status(group).await else {
                 return false;
             };
-            self.heed_links(&mut status);
+            self.watch_links(&mut status);
             let operation = self.operation(group);
             if let Some(settled) = self.merge(group, operation.as_ref()).await {
                 return settled;
@@ -271,7 +272,7 @@ impl<L: Local> Replicator<L> {
 
     /// A member without a link does not follow, and is silent for as long. Its leader may not know: one that has nothing to send takes it
     /// for caught up, and one that rests counts no time.
-    fn heed_links(&self, status: &mut Status) {
+    fn watch_links(&self, status: &mut Status) {
         let (live, now) = (self.local.live(), self.local.now());
         for peer in &mut status.peers {
             let home = status.membership.nodes.get(&peer.id);
@@ -345,11 +346,11 @@ impl<L: Local> Replicator<L> {
                 }
                 return Ok(());
             }
-            Step::HandOver(heir) => {
+            Step::HandOver(successor) => {
                 let now = self.local.now();
                 if task.may_ask(now)?
-                    && self.answers(status, heir).await
-                    && self.local.transfer(group, heir).await.is_ok()
+                    && self.answers(status, successor).await
+                    && self.local.transfer(group, successor).await.is_ok()
                 {
                     (task.hand_overs, task.asked) = (task.hand_overs + 1, Some(now));
                 }
@@ -449,7 +450,7 @@ impl<L: Local> Replicator<L> {
         for node in &others {
             if !self.local.reaches(*node, &others).await {
                 let now = self.local.now();
-                return now - *task.caught_up.get_or_insert(now) > LINK_PATIENCE;
+                return now - *task.caught_up.get_or_insert(now) > LINK_TIMEOUT;
             }
         }
         true
@@ -518,10 +519,10 @@ impl<L: Local> Replicator<L> {
 
     /// Their replicas are not counted yet.
     fn nodes(&self) -> Nodes {
-        let (fleet, placement) = (self.fleet.borrow(), self.placement.borrow());
+        let (node_list, placement) = (self.node_list.borrow(), self.placement.borrow());
         let settings = placement.as_ref().map(|placement| placement.settings.clone());
         let settings = settings.unwrap_or_default();
-        let serving = fleet.news.iter().flat_map(|news| &news.nodes);
+        let serving = node_list.news.iter().flat_map(|news| &news.nodes);
         let serving = serving.filter(|node| node.state.serves());
         let fits = |labels: &BTreeMap<String, String>| {
             let mut required = settings.require.iter();

@@ -36,7 +36,7 @@ const SHORT_REST: Duration = Duration::from_secs(5);
 /// Where no split helps.
 const LONG_REST: Duration = Duration::from_secs(120);
 /// How long one split may take: it looks at all keys of the range, some at a time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Whoever orders a split by load waits so long for requests of a range that is not hot.
 const LISTEN: Duration = Duration::from_secs(2);
 /// A range that holds more than half of all data is split early, if it is so much at least. What grows at one end only is so
@@ -228,7 +228,7 @@ impl AutoSplit {
             generation: Some(range.generation),
             at,
             is_dry: false,
-            until: Instant::now() + PATIENCE,
+            until: Instant::now() + SPLIT_TIMEOUT,
             reason: self.reason(need),
         };
         let report = self.splitter.run(order).await.map_err(|why| {
@@ -348,9 +348,11 @@ impl AutoSplit {
             if status.membership.voters.len() < 2 {
                 return None;
             }
-            match heir(&status, counts, &self.leads()) {
+            match successor(&status, counts, &self.leads()) {
                 Some((_, home)) if count(home) >= count(self.node) => return None,
-                Some((heir, home)) if self.rafts.of(part).transfer_leadership(heir).await.is_ok() => {
+                Some((successor, home))
+                    if self.rafts.of(part).transfer_leadership(successor).await.is_ok() =>
+                {
                     tracing::debug!(
                         range = part.0,
                         to = home.0,
@@ -417,7 +419,7 @@ impl AutoSplit {
 }
 
 /// Of the voters elsewhere that follow, the one whose node has the fewest parts, then the one that leads the fewest ranges.
-fn heir(
+fn successor(
     status: &Status,
     parts: &BTreeMap<NodeId, usize>,
     leads: &BTreeMap<NodeId, usize>,

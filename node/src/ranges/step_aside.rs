@@ -4,9 +4,9 @@
 use crate::cluster::fitness::{Condition, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::meta::fault::{Fault, described};
-use crate::meta::{Fleet, NodeState};
+use crate::meta::{NodeList, NodeState};
 use crate::ranges::backlog::Backlog;
-use crate::ranges::replicas::{STATUS_TIMEOUT, heir, told};
+use crate::ranges::replicas::{STATUS_TIMEOUT, successor, told};
 use crate::ranges::slow_disk::SlowDisk;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::turns::Turns;
@@ -39,7 +39,7 @@ pub(crate) struct StepAside {
     pub(crate) fitness: Arc<Fitness>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) turns: Arc<Turns>,
-    pub(crate) fleet: watch::Receiver<Fleet>,
+    pub(crate) node_list: watch::Receiver<NodeList>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
     /// How much longer than others it waits meanwhile before it wants to lead.
     pub(crate) delay: Duration,
@@ -116,8 +116,8 @@ impl StepAside {
     }
 
     fn state_of(&self, node: NodeId) -> Option<NodeState> {
-        let fleet = self.fleet.borrow();
-        let mut nodes = fleet.news.iter().flat_map(|news| &news.nodes);
+        let node_list = self.node_list.borrow();
+        let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
         nodes
             .find(|record| record.member.node == node)
             .map(|record| record.state)
@@ -150,8 +150,8 @@ impl StepAside {
             }
             asked.spawn(async move {
                 let status = told(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await;
-                if let Some(heir) = status.and_then(|status| heir(group, &status, &others)) {
-                    let _ = raft.transfer_leadership(heir).await;
+                if let Some(successor) = status.and_then(|status| successor(group, &status, &others)) {
+                    let _ = raft.transfer_leadership(successor).await;
                 }
             });
         }

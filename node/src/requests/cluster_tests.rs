@@ -97,7 +97,7 @@ fn start_node(id: u64, incarnation: u64, rules: u16, wires: &Handle) -> Requests
         worker_of: Arc::new(|_| 0),
         now: Arc::new(move || start + clock.lock().elapsed),
     });
-    requests.heed(Arc::new(move |wanted| wanted <= rules));
+    requests.set_level_check(Arc::new(move |wanted| wanted <= rules));
     requests
 }
 
@@ -131,7 +131,7 @@ impl Cluster {
         };
         let (sink, number) = (Arc::new(self.wires.clone()), self.submitted);
         self.nodes[&node]
-            .door(Api::Resp)
+            .service(Api::Resp)
             .submit(request, Ticket { sink, number });
         number
     }

@@ -35,7 +35,7 @@ const _: () = assert!(OPEN_PER_SHARD_MAX <= 1 << INDEX_BITS);
 const _: () = assert!(BACKOFF_MIN.as_nanos() < BACKOFF_MAX.as_nanos());
 
 /// The time that a write waits for a former leader that still responds, once another node leads the group.
-pub const DEPOSED_PATIENCE: Duration = Duration::from_secs(2);
+pub const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a forwarded request waits before its node is pinged, and the shortest interval between two pings.
 pub const PING_AFTER: Duration = Duration::from_millis(50);
 /// A node counts as silent if no response of any kind arrives for this long after a ping.

@@ -79,7 +79,9 @@ fn forwarded(kind: Kind, length: usize, lost: Option<usize>) -> (Outcome, Reques
         timeout: WAIT,
     };
     let sink = Arc::new(Gateway(Mutex::new(to_answers)));
-    asked.door(Api::Resp).submit(request, Ticket { sink, number: 1 });
+    asked
+        .service(Api::Resp)
+        .submit(request, Ticket { sink, number: 1 });
     (answers.recv_timeout(WAIT).unwrap(), leader)
 }
 
@@ -106,7 +108,9 @@ fn a_request_that_fits_into_no_call_is_refused_at_once() {
         timeout: WAIT,
     };
     let sink = Arc::new(Gateway(Mutex::new(to_answers)));
-    asked.door(Api::Resp).submit(request, Ticket { sink, number: 1 });
+    asked
+        .service(Api::Resp)
+        .submit(request, Ticket { sink, number: 1 });
     assert_eq!(
         answers.recv_timeout(WAIT),
         Ok(Outcome::Refused(Refusal::TooLarge))
@@ -116,10 +120,10 @@ fn a_request_that_fits_into_no_call_is_refused_at_once() {
 #[test]
 fn newer_commands_wait_until_all_nodes_are_known_to_have_their_rules() {
     let nobody = requests(1, Arc::new(|_, _| {}), Arc::new(|_, _, _| {}));
-    let door = nobody.door(Api::Resp);
-    assert!(!door.allows(2), "nobody said so");
-    nobody.heed(Arc::new(|rules| rules <= 2));
-    assert_eq!([2, 3].map(|rules| door.allows(rules)), [true, false]);
+    let service = nobody.service(Api::Resp);
+    assert!(!service.allows(2), "nobody said so");
+    nobody.set_level_check(Arc::new(|rules| rules <= 2));
+    assert_eq!([2, 3].map(|rules| service.allows(rules)), [true, false]);
 }
 
 #[test]

@@ -196,7 +196,8 @@ fn ask(node: &Requests, target: Target, kind: Kind, payload: Bytes, timeout: Dur
         payload,
         timeout,
     };
-    node.door(Api::Resp).submit(request, Ticket { sink, number: 0 });
+    node.service(Api::Resp)
+        .submit(request, Ticket { sink, number: 0 });
     let outcome = receiver.recv_timeout(WAIT).unwrap();
     assert!(receiver.try_recv().is_err(), "one answer");
     outcome
@@ -423,7 +424,7 @@ fn redis(cluster: &Arc<Cluster>) -> (Redis, RespGateway, Requests) {
         allow_flush: true,
         ..RespOptions::default()
     };
-    let gateway = RespGateway::start(node.door(Api::Resp), options).unwrap();
+    let gateway = RespGateway::start(node.service(Api::Resp), options).unwrap();
     let stream = TcpStream::connect(gateway.address).unwrap();
     stream.set_read_timeout(Some(WAIT)).unwrap();
     (Redis(BufReader::new(stream)), gateway, node)

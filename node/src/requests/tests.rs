@@ -115,7 +115,7 @@ impl Node {
             sink: self.gateway.clone(),
             number,
         };
-        self.requests.door(Api::Resp).submit(request, ticket);
+        self.requests.service(Api::Resp).submit(request, ticket);
     }
 
     /// The next ticket that the worker gets.
@@ -195,7 +195,7 @@ fn a_range_that_was_merged_away_is_found_by_its_replica_here() {
         sink: node.gateway.clone(),
         number: 1,
     };
-    node.requests.door(Api::Internal).submit(request, ticket);
+    node.requests.service(Api::Internal).submit(request, ticket);
     let (to, item, done) = node.called();
     assert_eq!((to, item.group), (NodeId(3), GROUP));
     done(yes());
@@ -341,9 +341,9 @@ fn bytes_that_are_no_request_get_an_empty_reply() {
 #[test]
 fn the_timekeeper_wakes_after_it_fell_asleep() {
     let node = node();
-    let keeper = &node.requests.shared.keeper;
+    let deadline_timer = &node.requests.shared.deadline_timer;
     let started = Instant::now();
-    while !keeper.sleeps() {
+    while !deadline_timer.sleeps() {
         assert!(started.elapsed() < WAIT, "never falls asleep");
         std::thread::yield_now();
     }

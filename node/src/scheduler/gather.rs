@@ -6,9 +6,9 @@ use crate::cluster::usage::{self, UsageSource};
 use crate::cluster::{fitness, gossip, live_peers};
 use crate::meta::{Failed, KnownRange, NodeRecord};
 use crate::meta_client::MetaClient;
+use crate::placement::cluster_state::{ClusterState, Health, Node};
 use crate::placement::compose::{add_usage, compose, mark_unresponsive};
-use crate::placement::picture::{Health, Node, Picture};
-use crate::placement::usage::{Usage, Usual};
+use crate::placement::usage::{AverageUsage, Usage};
 use multiraft::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -28,14 +28,14 @@ pub(crate) struct Gatherer {
     pub(crate) started: Instant,
     pub(crate) dead_after: Duration,
     /// How much ranges are used, as it was told over the last minutes: a leader that does not answer once has not lost its load.
-    pub(crate) usual: Mutex<BTreeMap<u64, Usual>>,
+    pub(crate) usual: Mutex<BTreeMap<u64, AverageUsage>>,
     /// The map as it was read last, and its version.
     pub(crate) map: Mutex<(u64, Arc<Vec<KnownRange>>)>,
 }
 
 impl Gatherer {
     /// The picture as it is now.
-    pub(crate) async fn picture(&self) -> Result<Picture, Failed> {
+    pub(crate) async fn cluster_state(&self) -> Result<ClusterState, Failed> {
         let client = &self.client;
         let (overview, placement, maintenance) =
             tokio::try_join!(client.overview(0), client.placement(), client.maintenance())?;
@@ -46,17 +46,17 @@ impl Gatherer {
             .map(|record| (record.member.node.0, self.node_of(record)))
             .collect();
         self.doubt_deaths(&mut nodes).await;
-        let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
-        picture.dead_after = self.dead_after.as_secs();
+        let mut cluster_state = compose(nodes, overview.meta.as_ref(), &map, placement);
+        cluster_state.dead_after = self.dead_after.as_secs();
         if !maintenance.is_empty() {
-            picture.meta_clock = client.clock().await?;
+            cluster_state.meta_clock = client.clock().await?;
         }
-        picture.set_maintenance(maintenance, |id| self.silence(NodeId(id)).as_secs());
+        cluster_state.set_maintenance(maintenance, |id| self.silence(NodeId(id)).as_secs());
         let told = self.used().await;
         let mut usual = self.usual.lock().unwrap_or_else(PoisonError::into_inner);
-        add_usage(&mut picture, &mut usual, told, Instant::now());
-        mark_unresponsive(&mut picture);
-        Ok(picture)
+        add_usage(&mut cluster_state, &mut usual, told, Instant::now());
+        mark_unresponsive(&mut cluster_state);
+        Ok(cluster_state)
     }
 
     /// The map, which is read only when it has changed.

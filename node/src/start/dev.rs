@@ -6,7 +6,7 @@ use crate::options::{DEV, DevOptions, NodeOptions};
 use crate::start::node::Node;
 use crate::start::plan::Plan;
 use crate::start::ports::Listeners;
-use crate::start::signals::{Signals, Wish};
+use crate::start::signals::{ProcessEvent, Signals};
 use crate::start::{credentials, introduce, open_files, start_logging, store_options};
 use crate::tls::{self, Files, LEAF_LIFETIME};
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long to wait for leaders before saying that something is wrong.
-const LEADERS_PATIENCE: Duration = Duration::from_secs(30);
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to look for them.
 const LOOK: Duration = Duration::from_millis(2);
 /// Largest ring, memtables and cache of each node: several share one machine.
@@ -43,8 +43,8 @@ pub fn run_dev(mut options: DevOptions) -> Result<(), Failure> {
         .iter()
         .for_each(|node| node.watch_port(signals.teller()));
     let ended = match signals.next() {
-        Wish::GiveUp(why) => Err(why),
-        Wish::Stop | Wish::Reload => Ok(()),
+        ProcessEvent::GiveUp(why) => Err(why),
+        ProcessEvent::Stop | ProcessEvent::Reload => Ok(()),
     };
     say(&format!(
         "stopping; the data stays in {}\n",
@@ -102,10 +102,10 @@ impl Cluster {
             if signals.wait_for(LOOK) {
                 return Ok(false);
             }
-            if started.elapsed() > LEADERS_PATIENCE {
+            if started.elapsed() > LEADERS_TIMEOUT {
                 return Err(Failure::new(
                     Code::NotHealthy,
-                    format!("no leaders after {} s", LEADERS_PATIENCE.as_secs()),
+                    format!("no leaders after {} s", LEADERS_TIMEOUT.as_secs()),
                 )
                 .hint("look at the log above, or start again with --log-level debug"));
             }
@@ -181,7 +181,7 @@ fn plan(mut options: NodeOptions, listeners: Listeners) -> Result<Plan, Failure>
 
 /// Makes the CA, the nodes' certificates and a client's, as far as they are missing.
 fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Failure> {
-    let failed = |error: tls::TrustError| Failure::new(Code::Configuration, error.to_string());
+    let failed = |error: tls::TlsError| Failure::new(Code::Configuration, error.to_string());
     if !Files::of_ca(directory).certificate.exists() {
         tls::create_ca(directory).map_err(failed)?;
     }

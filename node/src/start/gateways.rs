@@ -19,7 +19,7 @@ impl Core {
     /// Lets native clients and other nodes send requests. They are served on the network thread.
     pub(super) fn serve_native(&self, overview: &Arc<Overview>) {
         self.clients.set(Native::new(
-            self.requests.door(Api::Native),
+            self.requests.service(Api::Native),
             overview.clone(),
             overview.options.limits.clone(),
             overview.top.clone(),
@@ -54,7 +54,7 @@ impl Core {
                 tracing::error!(%error, "the HTTP gateway ended");
             }
         });
-        let service = self.requests.door(Api::Resp);
+        let service = self.requests.service(Api::Resp);
         let resp_options = sinks::resp_options(overview, &self.resp_counters);
         gateways.spawn(resp::serve(resp, service, resp_options, stopping.clone()));
         Ok(())

@@ -13,10 +13,10 @@ use crate::requests::Requests;
 use crate::start::plan::Plan;
 use crate::start::progress::Progress;
 use crate::start::runtime::Runtime;
-use crate::start::signals::Wish;
+use crate::start::signals::ProcessEvent;
 use crate::start::store_log::StoreLog;
-use crate::start::unjoined::Patience;
-use crate::start::wiring::{Core, Told};
+use crate::start::unjoined::WaitForSignal;
+use crate::start::wiring::{ClusterInfo, Core};
 use crate::start::{certificates, disk, ports, unjoined};
 use crate::telemetry::checks::Health;
 use crate::telemetry::metrics::{Identity, Metrics};
@@ -50,7 +50,7 @@ pub(crate) struct Node {
     transport: Arc<Transport>,
     store: Arc<Store>,
     cluster_file: Arc<ClusterFile>,
-    told: Told,
+    cluster_info: ClusterInfo,
     stop: watch::Sender<bool>,
     /// Serves Redis clients and HTTP.
     gateways: Runtime,
@@ -62,7 +62,7 @@ pub(crate) struct Node {
 impl Node {
     /// Builds and starts everything: the store, the network, the workers, the gateways.
     /// None: the process is to end before the node belongs to a cluster.
-    pub(crate) fn start(plan: Plan, patience: Patience<'_>) -> Result<Option<Node>, Failure> {
+    pub(crate) fn start(plan: Plan, patience: WaitForSignal<'_>) -> Result<Option<Node>, Failure> {
         let metrics = Arc::new(Metrics::new(&Identity {
             cluster: plan.credentials.cluster.to_string(),
             node: plan.options.node_id.0,
@@ -112,7 +112,7 @@ impl Node {
             transport: core.transport,
             store: core.store,
             cluster_file: core.cluster_file,
-            told: core.told,
+            cluster_info: core.cluster_info,
             stop,
             gateways,
             background,
@@ -136,29 +136,31 @@ impl Node {
     }
 
     /// Looks for the nodes that `--join` names, and asks for a stop when they belong to another cluster.
-    pub(crate) fn heed_joins(&self, joins: Joins, tell: Sender<Wish>) {
+    pub(crate) fn check_joins(&self, joins: Joins, tell: Sender<ProcessEvent>) {
         let (origin, transport) = (self.origin, Arc::downgrade(&self.transport));
         let knows_members = self.cluster_file.knows_members();
         self.background.handle().spawn(async move {
             match joins.compare(origin, knows_members).await {
                 Ok(()) => joins.find_moved(origin, &transport).await,
-                Err(failure) => drop(tell.send(Wish::GiveUp(failure))), // nobody waits any more: the process ends
+                Err(failure) => drop(tell.send(ProcessEvent::GiveUp(failure))), // nobody waits any more: the process ends
             }
         });
     }
 
     /// Asks for a stop when the QUIC port is lost.
-    pub(crate) fn watch_port(&self, tell: Sender<Wish>) {
+    pub(crate) fn watch_port(&self, tell: Sender<ProcessEvent>) {
         let lost = ports::lost(&self.transport);
         self.background.handle().spawn(async move {
-            let _ = tell.send(Wish::GiveUp(lost.await)); // nobody waits any more: the process ends
+            let _ = tell.send(ProcessEvent::GiveUp(lost.await)); // nobody waits any more: the process ends
         });
     }
 
     /// Hands leadership to others, as far as that works within a moment. What nobody can take over is not waited for.
     fn lead_no_more(&self) {
         let live = || live_peers(&self.transport);
-        let fit = live().into_iter().filter(|node| self.told.may_lead(*node));
+        let fit = live()
+            .into_iter()
+            .filter(|node| self.cluster_info.may_lead(*node));
         hand_over(&self.view, &self.host, &live(), &fit.collect());
         wait_for_none(|| self.view.led_here_with(&live()).len());
     }
@@ -166,7 +168,7 @@ impl Node {
     /// No new clients: gateways close, and what is in flight gets a moment to end.
     pub(crate) fn drain(&self) {
         self.health.set_draining();
-        self.told.fitness.set(Fault::Stopping, true); // or it is given leaders back
+        self.cluster_info.fitness.set(Fault::Stopping, true); // or it is given leaders back
         // Nobody may be left to hear it.
         let _ = self.stop.send(true);
         wait_for_none(|| usize::try_from(self.requests.under_way()).unwrap_or(0));
@@ -225,7 +227,7 @@ fn belong(
     metrics: &Arc<Metrics>,
     opened: &Opened,
     cluster_file: &Arc<ClusterFile>,
-    patience: Patience<'_>,
+    patience: WaitForSignal<'_>,
 ) -> Result<bool, Failure> {
     let options = &plan.options;
     if !options.initial_cluster.is_empty() {

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn it_runs_what_is_spawned_and_drops_it_when_it_stops() {
@@ -74,7 +74,7 @@ mod tests {
             std::future::pending::<()>().await;
             drop(holds);
         });
-        runtime.stop(PATIENCE);
+        runtime.stop(WAIT_TIMEOUT);
         assert_eq!(Arc::strong_count(&held), 1, "its tasks are gone with it");
     }
 }

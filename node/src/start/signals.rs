@@ -10,7 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// What a signal asks for, or the node.
 #[derive(Debug)]
-pub(crate) enum Wish {
+pub(crate) enum ProcessEvent {
     /// A clean stop.
     Stop,
     /// A clean stop, because of this.
@@ -21,8 +21,8 @@ pub(crate) enum Wish {
 
 /// Tells what signals ask for.
 pub(crate) struct Signals {
-    wishes: Receiver<Wish>,
-    tell: Sender<Wish>,
+    wishes: Receiver<ProcessEvent>,
+    tell: Sender<ProcessEvent>,
 }
 
 impl Signals {
@@ -59,12 +59,12 @@ impl Signals {
     }
 
     /// For whoever has a wish that is no signal.
-    pub(crate) fn teller(&self) -> Sender<Wish> {
+    pub(crate) fn teller(&self) -> Sender<ProcessEvent> {
         self.tell.clone()
     }
 
     /// Waits for the next signal.
-    pub(crate) fn next(&self) -> Wish {
+    pub(crate) fn next(&self) -> ProcessEvent {
         self.wishes.recv().expect("a sender is beside the receiver")
     }
 
@@ -73,7 +73,7 @@ impl Signals {
     pub(crate) fn stop_within(&self, patience: Duration) -> bool {
         !matches!(
             self.wishes.recv_timeout(patience),
-            Ok(Wish::Reload) | Err(RecvTimeoutError::Timeout)
+            Ok(ProcessEvent::Reload) | Err(RecvTimeoutError::Timeout)
         )
     }
 
@@ -99,7 +99,7 @@ impl Incoming {
         })
     }
 
-    async fn next(&mut self) -> Wish {
+    async fn next(&mut self) -> ProcessEvent {
         let hangup = async {
             match &mut self.hangup {
                 Some(hangup) => hangup.recv().await,
@@ -107,22 +107,22 @@ impl Incoming {
             }
         };
         tokio::select! {
-            _ = self.interrupt.recv() => Wish::Stop,
-            _ = self.terminate.recv() => Wish::Stop,
-            _ = hangup => Wish::Reload,
+            _ = self.interrupt.recv() => ProcessEvent::Stop,
+            _ = self.terminate.recv() => ProcessEvent::Stop,
+            _ = hangup => ProcessEvent::Reload,
         }
     }
 }
 
-async fn relay(mut incoming: Incoming, tell: Sender<Wish>) {
+async fn relay(mut incoming: Incoming, tell: Sender<ProcessEvent>) {
     let mut stopping = false;
     loop {
-        let wish = incoming.next().await;
-        if matches!(wish, Wish::Stop) && std::mem::replace(&mut stopping, true) {
+        let event = incoming.next().await;
+        if matches!(event, ProcessEvent::Stop) && std::mem::replace(&mut stopping, true) {
             log::say("flotilla: stopped at once; nothing that was acknowledged is lost");
             std::process::exit(i32::from(Code::Interrupted as u8));
         }
         // Nobody may be waiting any more.
-        let _ = tell.send(wish);
+        let _ = tell.send(event);
     }
 }

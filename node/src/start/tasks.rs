@@ -63,7 +63,10 @@ impl Core {
         let runtime = &overview.runtime;
         self.start_range_tasks(&overview, stopping.clone());
         runtime.spawn(journal_writer.run());
-        runtime.spawn(departure::log(self.told.fleet.subscribe(), overview.node));
+        runtime.spawn(departure::log(
+            self.cluster_info.node_list.subscribe(),
+            overview.node,
+        ));
         if let Some(born) = &self.bootstrap.born {
             let born = born.iter().map(|group| self.host.raft(*group));
             runtime.spawn(bootstrap::confirm(born.collect(), self.cluster_file.clone()));
@@ -79,7 +82,7 @@ impl Core {
             gatherer,
             ..
         } = overview;
-        let service = self.requests.door(Api::Internal);
+        let service = self.requests.service(Api::Internal);
         let replicator = self.replicator(options.node_id, service.clone());
         let auto_split = overview.auto_split.clone();
         let auditor = self.auditor(options, metrics, service);
@@ -95,7 +98,7 @@ impl Core {
             rafts: self.host.rafts(),
             store: Arc::downgrade(&self.store),
             loads: self.loads.clone(),
-            heartbeats: self.told.heartbeats.subscribe(),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
         };
         overview.runtime.spawn(async move {
             tokio::select! {
@@ -113,7 +116,7 @@ impl Core {
 
     /// Starts the tasks that keep this node's view of the cluster up to date.
     fn start_cluster_tasks(&self, overview: &Arc<Overview>, stopping: watch::Receiver<bool>) {
-        let service = self.requests.door(Api::Internal);
+        let service = self.requests.service(Api::Internal);
         let meta_sync = self.meta_sync(&overview.options, service.clone());
         let heartbeater = self.heartbeater.clone();
         let (runtime, overview) = (&overview.runtime, overview.clone());
@@ -122,7 +125,7 @@ impl Core {
                 () = meta_sync.run() => {}
                 () = heartbeater.run() => {}
                 () = overview.clone().monitor_health() => {}
-                () = overview.clone().keep_past() => {}
+                () = overview.clone().keep_history() => {}
                 () = upkeep::sample(&overview.loads) => {}
                 () = overview.clocks.run() => {}
                 () = upkeep::locate(&overview.view, overview.node, &overview.audits, &service) => {}
@@ -144,10 +147,10 @@ impl Core {
             cluster,
             origin: self.bootstrap.origin,
             cluster_file: self.cluster_file.clone(),
-            meta: MetaClient::new(self.requests.door(Api::Internal), meta_sync::PATIENCE),
-            fleet: self.told.fleet.subscribe(),
-            placement: self.told.placement.subscribe(),
-            ids: self.told.ids.clone(),
+            meta: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
+            node_list: self.cluster_info.node_list.subscribe(),
+            placement: self.cluster_info.placement.subscribe(),
+            ids: self.cluster_info.ids.clone(),
             rafts: self.host.rafts(),
             loads: self.loads.clone(),
             auto_split: auto_split.clone(),
@@ -164,7 +167,7 @@ impl Core {
             slow: self.slow.clone(),
             top: Arc::default(),
             options: options.clone(),
-            past: std::sync::Mutex::default(),
+            history: std::sync::Mutex::default(),
             started: Instant::now(),
             runtime: runtime.clone(),
         }
@@ -172,7 +175,7 @@ impl Core {
 
     /// What splits ranges, by itself and by order, and what tells of it.
     fn auto_split(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> (Arc<AutoSplit>, JournalWriter) {
-        let client = MetaClient::new(self.requests.door(Api::Internal), meta_sync::PATIENCE);
+        let client = MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT);
         let (journal, journal_writer) = SplitJournal::new(options.node_id, metrics, client);
         let auto_split = AutoSplit {
             node: options.node_id,
@@ -182,9 +185,9 @@ impl Core {
             rafts: self.host.rafts(),
             metrics: metrics.clone(),
             splitter: Splitter {
-                service: self.requests.door(Api::Internal),
+                service: self.requests.service(Api::Internal),
                 view: self.view.clone(),
-                ids: self.told.ids.clone(),
+                ids: self.cluster_info.ids.clone(),
                 journal,
             },
             known: std::sync::Mutex::default(),
@@ -208,12 +211,12 @@ impl Core {
         Arc::new(Clocks {
             node: options.node_id,
             clock: self.host.intake().clock(),
-            heartbeats: self.told.heartbeats.subscribe(),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
             expiries: self.expiries.clone(),
             view: self.view.clone(),
-            fitness: self.told.fitness.clone(),
+            fitness: self.cluster_info.fitness.clone(),
             metrics: metrics.clone(),
-            service: self.requests.door(Api::Internal),
+            service: self.requests.service(Api::Internal),
             cluster_file: self.cluster_file.clone(),
             transport: Arc::downgrade(&self.transport),
             confirmation: std::sync::Mutex::default(),
@@ -225,11 +228,13 @@ impl Core {
     fn gatherer(&self, options: &NodeOptions) -> Arc<Gatherer> {
         Arc::new(Gatherer {
             node: options.node_id,
-            client: MetaClient::new(self.requests.door(Api::Internal), meta_sync::PATIENCE),
-            heartbeats: self.told.heartbeats.subscribe(),
+            client: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
             transport: Arc::downgrade(&self.transport),
-            usage: self.told.usage_source(&self.loads, &self.audits, &self.view),
-            fitness: self.told.fitness.clone(),
+            usage: self
+                .cluster_info
+                .usage_source(&self.loads, &self.audits, &self.view),
+            fitness: self.cluster_info.fitness.clone(),
             started: Instant::now(),
             dead_after: options.placement.dead_after,
             usual: std::sync::Mutex::default(),
@@ -251,11 +256,11 @@ impl Core {
             view: self.view.clone(),
             rafts: self.host.rafts(),
             store: Arc::downgrade(&self.store),
-            fitness: self.told.fitness.clone(),
+            fitness: self.cluster_info.fitness.clone(),
             metrics: metrics.clone(),
             turns: self.turns.clone(),
-            fleet: self.told.fleet.subscribe(),
-            heartbeats: self.told.heartbeats.subscribe(),
+            node_list: self.cluster_info.node_list.subscribe(),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
             delay: options.raft.election_timeout_max,
         }
     }
@@ -266,21 +271,21 @@ impl Core {
             merger: Merger {
                 node,
                 service: service.clone(),
-                client: MetaClient::new(service.clone(), meta_sync::PATIENCE),
+                client: MetaClient::new(service.clone(), meta_sync::REQUEST_TIMEOUT),
                 timeout: merge::TIMEOUT,
             },
-            client: MetaClient::new(service, meta_sync::PATIENCE),
+            client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),
             view: self.view.clone(),
             local: Process {
                 loads: self.loads.clone(),
                 rafts: self.host.rafts(),
                 transport: Arc::downgrade(&self.transport),
-                heartbeats: self.told.heartbeats.subscribe(),
-                notes: self.told.notes.clone(),
+                heartbeats: self.cluster_info.heartbeats.subscribe(),
+                notes: self.cluster_info.notes.clone(),
                 space_rejections: self.turns.space_rejections.clone(),
             },
-            fleet: self.told.fleet.subscribe(),
-            placement: self.told.placement.subscribe(),
+            node_list: self.cluster_info.node_list.subscribe(),
+            placement: self.cluster_info.placement.subscribe(),
             due: self.lacking.clone(),
             recent: std::sync::Mutex::default(),
         })
@@ -288,22 +293,22 @@ impl Core {
 
     fn meta_sync(&self, options: &NodeOptions, service: Arc<dyn Service>) -> MetaSync {
         MetaSync {
-            client: MetaClient::new(service, meta_sync::PATIENCE),
+            client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),
             member: meta_sync::member(options),
             file: self.file,
             founding: self.bootstrap.founding.clone(),
             view: self.view.clone(),
-            ids: self.told.ids.clone(),
+            ids: self.cluster_info.ids.clone(),
             due: self.due.clone(),
-            fleet: self.told.fleet.clone(),
-            placement: self.told.placement.clone(),
-            strangers: self.told.strangers.clone(),
+            node_list: self.cluster_info.node_list.clone(),
+            placement: self.cluster_info.placement.clone(),
+            unknown_nodes: self.cluster_info.unknown_nodes.clone(),
             cluster_file: self.cluster_file.clone(),
             transport: Arc::downgrade(&self.transport),
             fixed: options.initial_cluster.iter().map(|(node, _)| *node).collect(),
             is_new: self.bootstrap.born.as_ref().is_some_and(|born| !born.is_empty()),
             began: Instant::now(),
-            rival: self.told.rival.clone(),
+            rival: self.cluster_info.rival.clone(),
         }
     }
 }

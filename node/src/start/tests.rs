@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What one cluster takes, from its first port on.
 const PORTS: u16 = 50;
 
@@ -83,7 +83,7 @@ fn started(options: &DevOptions) -> Cluster {
     let cluster = Cluster::start(options).unwrap();
     let since = Instant::now();
     while !cluster.knows_leaders() {
-        assert!(since.elapsed() < PATIENCE, "no leaders");
+        assert!(since.elapsed() < WAIT_TIMEOUT, "no leaders");
         std::thread::sleep(Duration::from_millis(5)); // pace: between two looks
     }
     cluster
@@ -95,7 +95,7 @@ struct Client(BufReader<TcpStream>);
 impl Client {
     fn of_node(options: &DevOptions, node: u16) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", options.resp_port + node - 1)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         Client(BufReader::new(stream))
     }
 
@@ -157,7 +157,7 @@ fn expired_keys_leave_without_traffic() {
     // DBSIZE counts keys that expired and were not purged.
     let since = Instant::now();
     while client.ask("DBSIZE") != ":1" {
-        assert!(since.elapsed() < PATIENCE, "still there");
+        assert!(since.elapsed() < WAIT_TIMEOUT, "still there");
         std::thread::sleep(Duration::from_millis(20)); // pace: between two looks
     }
     drop(client);
@@ -177,7 +177,7 @@ fn nodes_write_down_how_far_the_logs_of_the_others_are() {
     };
     let since = Instant::now();
     while ["2", "3"].iter().any(|node| record(node).unwrap_or(0) == 0) {
-        assert!(since.elapsed() < PATIENCE, "nothing is written down");
+        assert!(since.elapsed() < WAIT_TIMEOUT, "nothing is written down");
         std::thread::sleep(Duration::from_millis(20)); // pace: between two looks
     }
     cluster.stop().unwrap();

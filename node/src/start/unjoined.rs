@@ -49,7 +49,7 @@ const WHAT_TO_DO: &str = "this node belongs to no cluster yet: `flotilla init` b
 const CALLS: Duration = Duration::from_secs(5);
 
 /// Waits so long, or until the process is to end: then true.
-pub(crate) type Patience<'a> = &'a dyn Fn(Duration) -> bool;
+pub(crate) type WaitForSignal<'a> = &'a dyn Fn(Duration) -> bool;
 
 /// Returns when the cluster file says durably that the node belongs to a cluster; false: the process is to end.
 pub(crate) fn wait(
@@ -57,7 +57,7 @@ pub(crate) fn wait(
     metrics: &Arc<Metrics>,
     cluster_file: &Arc<ClusterFile>,
     newcomer: Newcomer,
-    patience: Patience<'_>,
+    patience: WaitForSignal<'_>,
 ) -> Result<bool, Failure> {
     let options = &plan.options;
     tracing::info!(node = options.node_id.0, join = ?options.join, "this node belongs to no cluster yet");
@@ -190,7 +190,7 @@ fn listen(
     callers: &Arc<Callers>,
     runtime: &Handle,
 ) -> Result<Arc<Transport>, Failure> {
-    let door = Arc::new(Door {
+    let door = Arc::new(ClientHandler {
         beginner: Arc::new(Beginner {
             founding: Founding::of(&plan.options),
             cluster_file: cluster_file.clone(),
@@ -221,7 +221,7 @@ fn listen(
 }
 
 /// Answers clients until there is a cluster. Other nodes do not know this one.
-struct Door {
+struct ClientHandler {
     beginner: Arc<Beginner>,
     runtime: Handle,
 }
@@ -299,17 +299,17 @@ impl Beginner {
     }
 }
 
-impl FrameSink for Door {
+impl FrameSink for ClientHandler {
     fn deliver(&self, _from: NodeId, _frame: Bytes) {}
 }
 
-impl CallSink for Door {
+impl CallSink for ClientHandler {
     fn call(&self, _from: NodeId, _payload: Bytes, reply: Reply) {
         reply.send(Bytes::new());
     }
 }
 
-impl ClientSink for Door {
+impl ClientSink for ClientHandler {
     fn call(&self, _client: &Arc<Client>, payload: Bytes, reply: Reply) {
         let later = Reception::Later(
             "it belongs to no cluster itself yet; `flotilla init` begins one there".to_owned(),

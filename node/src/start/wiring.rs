@@ -12,10 +12,10 @@ use crate::cluster::usage::{Notes, UsageSource};
 use crate::exit::Failure;
 use crate::gateway::resp::RespCounters;
 use crate::meta::descriptor::RangeDescriptor;
-use crate::meta::{Fleet, NodeState, Placement};
+use crate::meta::{NodeList, NodeState, Placement};
 use crate::meta_client::{Due, Ids};
 use crate::options::NodeOptions;
-use crate::requests::{Call, CallFailed, Push, Requests, Rules, Wiring, WorkerOf};
+use crate::requests::{Call, CallFailed, LevelCheck, Push, Requests, Wiring, WorkerOf};
 use crate::service::slow::SlowLog;
 use crate::start::plan::Plan;
 use crate::start::ports::transport_failure;
@@ -43,7 +43,7 @@ use transport_quic::{CallError, Config, NotSent, Sinks, Transport};
 const COUNTS_SUSPENSION: bool = cfg!(target_os = "linux");
 
 /// What is left of a bootstrap once its births are ordered.
-pub(super) struct Began {
+pub(super) struct BootstrapState {
     pub(super) origin: u32,
     pub(super) founding: Option<Founding>,
     pub(super) here: Vec<RangeDescriptor>,
@@ -53,7 +53,7 @@ pub(super) struct Began {
 
 /// What runs before any gateway does.
 pub(super) struct Core {
-    pub(super) bootstrap: Began,
+    pub(super) bootstrap: BootstrapState,
     pub(super) cluster_file: Arc<ClusterFile>,
     /// The uuid of the state file.
     pub(super) file: u128,
@@ -72,7 +72,7 @@ pub(super) struct Core {
     pub(super) calls: Arc<sinks::Calls>,
     pub(super) clients: Arc<sinks::Clients>,
     pub(super) slow: Arc<SlowLog>,
-    pub(super) told: Told,
+    pub(super) cluster_info: ClusterInfo,
     pub(super) heartbeater: Arc<Heartbeater>,
     pub(super) store: Arc<Store>,
     pub(super) resp_counters: Arc<RespCounters>,
@@ -81,13 +81,13 @@ pub(super) struct Core {
 
 /// What the meta group told this node, for all who want to know.
 #[derive(Clone, Default)]
-pub(super) struct Told {
-    pub(super) fleet: watch::Sender<Fleet>,
+pub(super) struct ClusterInfo {
+    pub(super) node_list: watch::Sender<NodeList>,
     /// What it wants moved.
     pub(super) placement: watch::Sender<Option<Placement>>,
     pub(super) ids: Arc<Ids>,
     /// A node called that is not known here.
-    pub(super) strangers: Arc<Notify>,
+    pub(super) unknown_nodes: Arc<Notify>,
     /// What the other nodes told of themselves.
     pub(super) heartbeats: watch::Sender<Heartbeats>,
     /// What this one tells.
@@ -98,11 +98,11 @@ pub(super) struct Told {
     pub(super) rival: Arc<OnceLock<NodeId>>,
 }
 
-impl Told {
+impl ClusterInfo {
     /// Whether nothing was told that speaks against this node as a leader.
     pub(super) fn may_lead(&self, node: NodeId) -> bool {
-        let (fleet, heartbeats) = (self.fleet.borrow(), self.heartbeats.borrow());
-        let mut nodes = fleet.news.iter().flat_map(|news| &news.nodes);
+        let (node_list, heartbeats) = (self.node_list.borrow(), self.heartbeats.borrow());
+        let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
         let is_joined = nodes.any(|record| record.member.node == node && record.state == NodeState::Joined);
         is_joined
             && heartbeats
@@ -121,7 +121,7 @@ impl Told {
 
     fn gossip_source(&self, transport: &Arc<Transport>) -> GossipSource {
         GossipSource {
-            fleet: self.fleet.subscribe(),
+            node_list: self.node_list.subscribe(),
             transport: Arc::downgrade(transport),
         }
     }
@@ -150,18 +150,18 @@ struct Incoming {
     intake: Intake,
     calls: Arc<sinks::Calls>,
     clients: Arc<sinks::Clients>,
-    strangers: Arc<Notify>,
+    unknown_nodes: Arc<Notify>,
     rival: Arc<OnceLock<NodeId>>,
 }
 
 impl Incoming {
-    fn new(intake: &Intake, told: &Told) -> Incoming {
+    fn new(intake: &Intake, cluster_info: &ClusterInfo) -> Incoming {
         Incoming {
             intake: intake.clone(),
             calls: Arc::default(),
             clients: Arc::default(),
-            strangers: told.strangers.clone(),
-            rival: told.rival.clone(),
+            unknown_nodes: cluster_info.unknown_nodes.clone(),
+            rival: cluster_info.rival.clone(),
         }
     }
 
@@ -191,7 +191,7 @@ impl Incoming {
             gate: Arc::new(Admission {
                 origin,
                 cluster_file: cluster_file.clone(),
-                strangers: self.strangers.clone(),
+                unknown_nodes: self.unknown_nodes.clone(),
                 rival: self.rival.clone(),
             }),
         }
@@ -210,8 +210,8 @@ impl Core {
         let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
         let network = Runtime::start(&format!("network-{}", id.0))?;
         let intake = Intake::new(workers, InboxLimits::default());
-        let (told, view) = (Told::default(), View::default());
-        let incoming = Incoming::new(&intake, &told);
+        let (cluster_info, view) = (ClusterInfo::default(), View::default());
+        let incoming = Incoming::new(&intake, &cluster_info);
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
         let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
         let began = order_births(&view, &intake, bootstrap);
@@ -248,11 +248,11 @@ impl Core {
             now: Arc::new(Instant::now),
         });
         let (store, time) = (Arc::new(opened.store), (&expiries, host.intake().clock()));
-        let heartbeater = told.heartbeater(&transport, &store, &cluster_file, time);
-        let usage = told.usage_source(&loads, &audits, &view);
-        let (calls, gossip) = (incoming.calls, told.gossip_source(&transport));
+        let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
+        let usage = cluster_info.usage_source(&loads, &audits, &view);
+        let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
-        requests.heed(rules(&cluster_file));
+        requests.set_level_check(rules(&cluster_file));
         let [due, lacking] = watch_changes(&view, &audits);
         Ok(Core {
             bootstrap: began,
@@ -271,7 +271,7 @@ impl Core {
             calls,
             clients: incoming.clients,
             slow,
-            told,
+            cluster_info,
             heartbeater,
             store,
             resp_counters: Arc::default(),
@@ -281,7 +281,7 @@ impl Core {
 }
 
 /// Queued before the first turn, so that one durable write holds all births of a worker.
-fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> Began {
+fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> BootstrapState {
     bootstrap.here.iter().for_each(|range| view.expect(range));
     view.learn(&bootstrap.known());
     let born = bootstrap.births.iter().map(|birth| birth.group);
@@ -289,7 +289,7 @@ fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> Began {
     for birth in bootstrap.births {
         intake.order(Control::Create(Box::new(birth)));
     }
-    Began {
+    BootstrapState {
         origin: bootstrap.origin,
         founding: bootstrap.founding,
         here: bootstrap.here,
@@ -334,8 +334,10 @@ fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, 
     if let Some(copies) = cluster_file.isolated() {
         return copies;
     }
-    let told = cluster_file.nodes().into_iter();
-    told.chain(options.initial_cluster.iter().cloned()).collect()
+    let cluster_info = cluster_file.nodes().into_iter();
+    cluster_info
+        .chain(options.initial_cluster.iter().cloned())
+        .collect()
 }
 
 fn config(
@@ -403,9 +405,9 @@ fn owner(intake: Intake) -> WorkerOf {
     Arc::new(move |group| intake.worker_of(group))
 }
 
-fn rules(cluster_file: &Arc<ClusterFile>) -> Rules {
+fn rules(cluster_file: &Arc<ClusterFile>) -> LevelCheck {
     let cluster_file = cluster_file.clone();
-    Arc::new(move |rules| cluster_file.use_rules(rules))
+    Arc::new(move |rules| cluster_file.use_level(rules))
 }
 
 fn pusher(intake: Intake, expiries: Arc<Expiries>, view: View) -> Push {

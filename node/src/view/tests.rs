@@ -93,11 +93,11 @@ fn a_frozen_range_is_in_nobodys_way_once_its_neighbour_has_its_keys() {
         ..span(4, "t", None)
     };
     assert!(!view.fits(&child), "it may have gone on and split, and lag here");
-    let heir = RangeDescriptor {
+    let successor = RangeDescriptor {
         group: GroupId(5),
         ..absorbed.clone()
     };
-    assert!(view.fits(&heir), "its neighbour was merged away, too");
+    assert!(view.fits(&successor), "its neighbour was merged away, too");
     assert!(view.claim(&absorbed));
 }
 

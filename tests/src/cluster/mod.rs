@@ -20,7 +20,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// How long a wait may take before the test fails: generous, because a loaded machine is slow, never a measurement.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A static cluster with its own CA, directories and ports. Dropping it kills what still runs.
 #[derive(Debug)]
@@ -110,13 +110,13 @@ impl Cluster {
     }
 }
 
-/// Polls `condition` until it holds; fails the test with `what` after `PATIENCE`.
+/// Polls `condition` until it holds; fails the test with `what` after `WAIT_TIMEOUT`.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !condition() {
         assert!(
-            begin.elapsed() < PATIENCE,
-            "still waiting after {PATIENCE:?}: {what}"
+            begin.elapsed() < WAIT_TIMEOUT,
+            "still waiting after {WAIT_TIMEOUT:?}: {what}"
         );
         std::thread::sleep(Duration::from_millis(20)); // pace: polling, bounded by PATIENCE
     }

@@ -1,6 +1,6 @@
 //! One real process: its command line, its pid, its log.
 
-use super::{PATIENCE, flotilla, get, threads, wait_until};
+use super::{WAIT_TIMEOUT, flotilla, get, threads, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -167,7 +167,7 @@ impl Node {
 
     /// Waits for the end of a process that was struck; how it ended.
     pub fn bury(&mut self) -> ExitStatus {
-        let status = self.end_within(PATIENCE);
+        let status = self.end_within(WAIT_TIMEOUT);
         status.expect("the kernel ends a process that was killed")
     }
 
@@ -201,9 +201,10 @@ impl Node {
         kill_process(Pid::from_child(child), signal).expect("the signal is delivered");
     }
 
-    /// SIGTERM, and the exit status it leads to; fails the test if that takes longer than `PATIENCE`.
+    /// SIGTERM, and the exit status it leads to; fails the test if that takes longer than `WAIT_TIMEOUT`.
     pub fn stop(&mut self) -> ExitStatus {
-        self.stop_within(PATIENCE).unwrap_or_else(|why| panic!("{why}"))
+        self.stop_within(WAIT_TIMEOUT)
+            .unwrap_or_else(|why| panic!("{why}"))
     }
 
     /// SIGTERM, and the exit status it leads to. A process that is still there after `patience` is killed; the error
@@ -265,7 +266,7 @@ impl Node {
         let log = self.log.clone();
         let tail = move || std::fs::read_to_string(&log).unwrap_or_default();
         // The directory is deleted when the test fails, so the message includes the log.
-        let deadline = Instant::now() + PATIENCE - Duration::from_secs(1);
+        let deadline = Instant::now() + WAIT_TIMEOUT - Duration::from_secs(1);
         wait_until(&format!("node {} is ready", self.id), || {
             let answer = get(self.http_port, "/readyz");
             let ready = matches!(answer, Ok((200, _)));

@@ -14,7 +14,7 @@ const LIMITS: Limits = Limits {
     words: 4 << 20,
 };
 /// The cutting ends after this time, with what it has come to.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The answers of one key that contradict each other.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub(super) fn explain(operations: &[Operation]) -> Explanation {
     let begin = Instant::now();
     let mut impossible = |some: &[Operation]| {
         let finding = || zones::order(some).unwrap_or_else(|| search::order(some, LIMITS));
-        begin.elapsed() < PATIENCE && finding() == Finding::Impossible
+        begin.elapsed() < WAIT_TIMEOUT && finding() == Finding::Impossible
     };
     let mut left = shortest_prefix(operations, &mut impossible);
     forget_answers(&mut left, &mut impossible);

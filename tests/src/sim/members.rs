@@ -117,7 +117,7 @@ impl Members {
 }
 
 /// A change of a group's members that lacks ids for those who come.
-pub(super) struct Wish {
+pub(super) struct MembershipGoal {
     group: GroupId,
     /// Newcomers have the ids of `unnamed`.
     changes: Vec<MemberChange>,
@@ -163,8 +163,8 @@ impl World {
             && newcomers > 0
         {
             let since = self.members.latest(group).0;
-            router.envoy.want(
-                Wish {
+            router.meta_client.want(
+                MembershipGoal {
                     group,
                     changes,
                     since,
@@ -178,8 +178,8 @@ impl World {
 
     /// A change of members has the ids that it lacked. Of two for the same membership, one comes too late; and none begins
     /// after the faults, when it is settled who is needed.
-    pub(super) fn fulfil(&mut self, node: NodeId, wish: Wish, mut ids: Range<u64>) {
-        let Wish {
+    pub(super) fn fulfil(&mut self, node: NodeId, wish: MembershipGoal, mut ids: Range<u64>) {
+        let MembershipGoal {
             group,
             mut changes,
             since,

@@ -41,7 +41,7 @@ impl World {
         if let Some(router) = &mut leader.router
             && leader.paused_until <= now
         {
-            router.envoy.merge(right, into);
+            router.meta_client.merge(right, into);
             self.transcript
                 .note(now, "merge", &[node.0, right.0, into.0], || {
                     format!("{node} merges {right} into {into}")

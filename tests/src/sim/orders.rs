@@ -6,7 +6,7 @@ use super::world::World;
 use bytes::Bytes;
 use flotilla::meta::limits::PAGE_ROWS_MAX;
 use flotilla::meta::{Answer, Command, KnownRange, NodeState, Placement, Query};
-use flotilla::placement::orders::{Change, Order, Rules, Wish};
+use flotilla::placement::orders::{AdminRequest, Change, NodeAction, Rules};
 use multiraft::{Entry, GroupId, NodeId, Payload, Queried, Stamp, StateMachine};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,17 +19,17 @@ impl World {
     pub(super) fn give_two_orders(&mut self, drained: NodeId, doomed: Option<NodeId>) {
         let ((group, from), rival) = (self.draw_replica(), self.plan.node());
         let rng = self.plan.rng();
-        let drain = Order::Node {
+        let drain = AdminRequest::Node {
             node: drained.0,
-            wish: Wish::Drain,
+            wish: NodeAction::Drain,
         };
         let pair = match rng.below(4) {
             0 => [
-                Order::Rules(Rules {
+                AdminRequest::Rules(Rules {
                     is_paused: Some(rng.chance(300)),
                     ..Rules::default()
                 }),
-                Order::Rules(Rules {
+                AdminRequest::Rules(Rules {
                     ranges: Some(rng.between(1, 20) as u32),
                     ..Rules::default()
                 }),
@@ -38,10 +38,10 @@ impl World {
             1 | 2 if doomed != Some(rival) => {
                 let duration = Duration::from_millis(rng.between(50, 400));
                 let node = rival.0;
-                [drain, Order::Maintain { node, duration }]
+                [drain, AdminRequest::Maintain { node, duration }]
             }
             _ => {
-                let remove = Order::Range {
+                let remove = AdminRequest::Range {
                     range: group.0,
                     generation: None,
                     change: Change::Remove { from },

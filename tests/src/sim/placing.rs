@@ -14,7 +14,7 @@ use super::world::World;
 use flotilla::meta::{
     Answer, Command, Ending, NodeRecord, NodeState, Operation, OperationKind, OperationState, Query,
 };
-use flotilla::placement::orders::{Change, Order, Wish};
+use flotilla::placement::orders::{AdminRequest, Change, NodeAction};
 use multiraft::{GroupId, MemberChange, Membership, NodeId, Outcome, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
@@ -111,14 +111,21 @@ impl World {
             (2 | 3, ..) => {
                 let zone = rng.chance(800).then(|| placement.zone(rng.next()));
                 let labels = [(ZONE.to_owned(), zone)].into();
-                Order::Label { node, labels }
+                AdminRequest::Label { node, labels }
             }
-            (4..=6, ..) => of_node(placement.drained, rng.pick(&[Wish::Drain, Wish::Undrain])),
+            (4..=6, ..) => of_node(
+                placement.drained,
+                rng.pick(&[NodeAction::Drain, NodeAction::Undrain]),
+            ),
             (7 | 8, Some(leaver), _) => {
-                let wishes = [Wish::Decommission, Wish::Decommission, Wish::Stay];
+                let wishes = [
+                    NodeAction::Decommission,
+                    NodeAction::Decommission,
+                    NodeAction::Stay,
+                ];
                 of_node(leaver, rng.pick(&wishes))
             }
-            (9, _, Some((dead, when))) if when < self.now => of_node(dead, Wish::Replace),
+            (9, _, Some((dead, when))) if when < self.now => of_node(dead, NodeAction::Replace),
             (10, ..) => of_range(group, Change::Lead { to }),
             (11, ..) => of_range(group, rng.pick(&[Change::Remove { from }, Change::Add { to }])),
             (16.., _, death) => return self.give_two_orders(placement.drained, death.map(|(node, _)| node)),
@@ -140,17 +147,17 @@ impl World {
     }
 
     /// He says so to some node.
-    pub(super) fn give(&mut self, order: Option<Order>) {
+    pub(super) fn give(&mut self, order: Option<AdminRequest>) {
         let (node, now) = (self.plan.node(), self.now);
-        if self.steward(node).is_none() || self.node(node).paused_until > now {
+        if self.placement_driver(node).is_none() || self.node(node).paused_until > now {
             return;
         }
         self.transcript.note(now, "operate", &[node.0], || match &order {
             Some(order) => format!("{node} is asked for {order:?}"),
             None => format!("{node} is asked to cancel an operation"),
         });
-        self.steward(node).expect("just looked").order(order);
-        self.router(node).envoy.wake();
+        self.placement_driver(node).expect("just looked").order(order);
+        self.router(node).meta_client.wake();
         self.route(node);
     }
 
@@ -222,7 +229,7 @@ impl World {
     /// A leader changes its members. While it keeps or takes a voter on a node that is gone, and has no link there, a live voter goes only
     /// if an operation says so, and not to make room for that node.
     pub(super) fn watch_change(&mut self, node: NodeId, group: GroupId, changes: &mut [MemberChange]) {
-        let (planned, heard) = self.steward(node).expect("it asks").knows(group);
+        let (planned, heard) = self.placement_driver(node).expect("it asks").knows(group);
         let (process, gone) = (&self.nodes[at(node)], &self.placing.gone);
         let Some(status) = process.seats[process.home(group)].worker.status(group) else {
             return;
@@ -285,7 +292,7 @@ impl World {
         self.count_operations();
         let insists = self.totals.moves == 0 && self.now < since + 2 * SECOND;
         if let Some(placement) = self.options.placement.as_ref().filter(|_| insists) {
-            let undrain = of_node(placement.drained, Wish::Undrain);
+            let undrain = of_node(placement.drained, NodeAction::Undrain);
             let (group, from) = self.draw_replica();
             let moved = of_range(group, Change::Move { from, to: None });
             let order = self.plan.rng().pick(&[undrain, moved]);
@@ -298,7 +305,7 @@ impl World {
     pub(super) fn end_placement(&mut self) {
         self.options.placement = None;
         for router in self.nodes.iter_mut().filter_map(|node| node.router.as_mut()) {
-            router.envoy.steward = None;
+            router.meta_client.placement_driver = None;
         }
         let records = self.records();
         let left = records.iter().filter(|record| record.state == NodeState::Left);
@@ -326,12 +333,12 @@ impl World {
     }
 }
 
-fn of_node(node: NodeId, wish: Wish) -> Order {
-    Order::Node { node: node.0, wish }
+fn of_node(node: NodeId, wish: NodeAction) -> AdminRequest {
+    AdminRequest::Node { node: node.0, wish }
 }
 
-fn of_range(group: GroupId, change: Change) -> Order {
-    Order::Range {
+fn of_range(group: GroupId, change: Change) -> AdminRequest {
+    AdminRequest::Range {
         range: group.0,
         generation: None,
         change,

@@ -5,8 +5,8 @@
 use super::bugs::Bug;
 use super::clients::Request;
 use super::clock::{MS, Nanos, Time};
-use super::envoy::Envoy;
 use super::keys;
+use super::meta_client::MetaProxy;
 use super::options::Options;
 use super::schedule::Happening;
 use super::traffic::kind_of;
@@ -60,7 +60,7 @@ impl Outbox {
 /// How a node's process routes.
 pub(super) struct Router {
     pub(super) requests: Requests,
-    pub(super) envoy: Envoy,
+    pub(super) meta_client: MetaProxy,
     pub(super) view: View,
     outbox: Outbox,
     /// Somebody looks after what is open.
@@ -110,9 +110,9 @@ impl Router {
         });
         // No node here is older than another.
         let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
-        requests.heed(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
+        requests.set_level_check(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
         Router {
-            envoy: Envoy::new(node, (&requests, &view), time, options, bug),
+            meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
             requests,
             view,
             outbox,
@@ -166,7 +166,7 @@ impl World {
         };
         self.router(node)
             .requests
-            .door(Api::Native)
+            .service(Api::Native)
             .submit(request, ticket);
         self.keep_attended(node);
         self.route(node);

@@ -60,7 +60,7 @@ pub(super) enum Happening {
     /// A node asks the meta group what is new.
     Visit { node: NodeId, life: u64 },
     /// A node looks where replicas are.
-    Look { node: NodeId, life: u64 },
+    MultiGet { node: NodeId, life: u64 },
     /// Something that one node asked another travels on.
     Pass { number: u64, what: Passing },
     /// The faults are over, for some.

@@ -110,7 +110,7 @@ impl World {
     /// The first of so many ids that nobody else has.
     fn take_ids(&mut self, node: NodeId, count: u64) -> Option<u64> {
         let router = self.node(node).router.as_ref()?;
-        let taken = router.envoy.take_ids(count)?.start;
+        let taken = router.meta_client.take_ids(count)?.start;
         let first = *self.first_id.get_or_insert(taken);
         Some(if self.bug == Some(Bug::SplitReusesIds) {
             first

@@ -15,7 +15,7 @@ const POLL_EVERY: Nanos = 300 * US;
 
 /// How long a stream waits for an answer. One to a node whose disk hangs would else take its place from the others for ever; real ones
 /// end with that node's process.
-const PATIENCE: Nanos = 1000 * MS;
+const WAIT_TIMEOUT: Nanos = 1000 * MS;
 
 /// All streams under way.
 #[derive(Debug, Default)]
@@ -148,7 +148,7 @@ impl World {
         if is_cut || !self.is_life(stream.to) || self.network.breaks() {
             return Next::End(BulkOutcome::Lost("cut".to_owned()));
         }
-        let is_late = self.now - stream.asked > PATIENCE;
+        let is_late = self.now - stream.asked > WAIT_TIMEOUT;
         let no_answer = || Next::End(BulkOutcome::Lost("no answer".to_owned()));
         match std::mem::replace(&mut stream.stage, Stage::New) {
             Stage::New => self.offer(stream),

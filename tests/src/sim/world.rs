@@ -183,7 +183,7 @@ impl World {
             Happening::Carry { number } => self.carry(number),
             Happening::Attend { node, life } => self.attend(node, life),
             Happening::Visit { node, life } => self.visit(node, life),
-            Happening::Look { node, life } => self.look(node, life),
+            Happening::MultiGet { node, life } => self.look(node, life),
             Happening::Pass { number, what } => self.travel(number, what),
             Happening::Heal => self.heal(),
             Happening::Judge => self.judge(),

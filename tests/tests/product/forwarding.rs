@@ -1,6 +1,6 @@
 //! Requests that one node forwards to another, while the leader fails or links are cut.
 
-use flotilla_tests::cluster::{Cluster, Links, Node, PATIENCE, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, Links, Node, WAIT_TIMEOUT, ask, wait_until};
 use flotilla_tests::proxy::Faults;
 use redis::{Commands, Connection, RedisResult};
 use serde_json::Value;
@@ -57,7 +57,7 @@ impl Rig {
         let connection = redis::Client::open(address).and_then(|client| client.get_connection());
         let connection = connection.expect("the node accepts clients");
         connection
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(WAIT_TIMEOUT))
             .expect("a valid timeout");
         connection
     }

@@ -135,12 +135,16 @@ fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
     let leader = items(&cluster, 0, "range ls")[0]["leader"].as_u64().unwrap() as usize - 1;
     let members = items(&cluster, leader, "meta members");
     let is_idle = |member: &&Value| member["leads"] != true && member["node"] != leader + 1;
-    let heir = members.iter().find(is_idle).unwrap()["node"].as_u64().unwrap() as usize;
+    let successor = members.iter().find(is_idle).unwrap()["node"].as_u64().unwrap() as usize;
     let mut client = connect(&cluster.nodes[leader], "shop");
-    freeze(&cluster.nodes[heir - 1]);
+    freeze(&cluster.nodes[successor - 1]);
     let status = std::thread::scope(|scope| {
         let status = scope.spawn(|| said(&cluster, leader, "status"));
-        said(&cluster, leader, &format!("range transfer-leader 2 --to {heir}"));
+        said(
+            &cluster,
+            leader,
+            &format!("range transfer-leader 2 --to {successor}"),
+        );
         status.join().unwrap()
     });
     wait_until("it is given up", || {
@@ -151,7 +155,7 @@ fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
             .iter()
             .all(|operation| operation["state"] != "running")
     });
-    cluster.nodes[heir - 1].thaw();
+    cluster.nodes[successor - 1].thaw();
     assert!(
         status.contains("NOT HEALTHY") && !status.contains("any one node may stop"),
         "{status}"

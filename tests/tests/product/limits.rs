@@ -1,6 +1,6 @@
 //! What the system around a node lacks: open files, memory, a reader of the log.
 
-use flotilla_tests::cluster::{Cluster, PATIENCE, get, wait_until};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, get, wait_until};
 use rustix::fs::OFlags;
 use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
@@ -12,7 +12,7 @@ use std::path::Path;
 /// A new client, and the first line of what it hears.
 fn ping(port: u16) -> (TcpStream, String) {
     let mut client = TcpStream::connect(("127.0.0.1", port)).expect("it is accepted");
-    client.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    client.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
     client.write_all(b"PING\r\n").expect("it takes a command");
     let mut answer = [0; 64];
     let length = client.read(&mut answer).expect("it answers");

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use flotilla::tls;
-use flotilla_tests::cluster::{PATIENCE, wait_until};
+use flotilla_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use flotilla_tests::proxy::{Direction, Faults, Proxy};
 use multiraft::{Frame, Lane, NodeId, Outgoing, RaftNetwork};
 use std::collections::BTreeMap;
@@ -96,7 +96,10 @@ impl End {
     fn expect_in_order(&self, count: u32) {
         let mut next = [0; LANES.len()];
         while next.iter().any(|next| *next < count) {
-            let frame = self.frames.recv_timeout(PATIENCE).expect("frames keep coming");
+            let frame = self
+                .frames
+                .recv_timeout(WAIT_TIMEOUT)
+                .expect("frames keep coming");
             let (lane, number) = (usize::from(frame[0]), next[usize::from(frame[0])]);
             assert_eq!(frame, numbered(lane, number), "frame {number} of lane {lane}");
             next[lane] += 1;

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use flotilla_client::blocking::{Client, Rows};
 use flotilla_client::{ClientOptions, Condition, Error, Swapped, Tls, Ttl};
-use flotilla_tests::cluster::{Cluster, PATIENCE, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, ask, wait_until};
 use redis::Commands;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn options(cluster: &Cluster, nodes: usize, exactly_once: bool) -> ClientOptions
         .iter()
         .map(|node| format!("127.0.0.1:{}", node.quic_port));
     ClientOptions {
-        timeout: PATIENCE,
+        timeout: WAIT_TIMEOUT,
         exactly_once,
         ..ClientOptions::new(endpoints, tls.expect("they fit"))
     }
@@ -142,7 +142,7 @@ fn newer_calls_are_refused(client: &Client) -> Checked {
 }
 
 fn lives_about(client: &Client, key: &[u8], time: Duration) -> bool {
-    matches!(client.ttl(key), Ok(Ttl::Left(left)) if left <= time && left + PATIENCE > time)
+    matches!(client.ttl(key), Ok(Ttl::Left(left)) if left <= time && left + WAIT_TIMEOUT > time)
 }
 
 fn expiry(client: &Client) -> Checked {

@@ -453,7 +453,7 @@ impl Redis {
 
     fn connect(&self) -> Client {
         let stream = UnixStream::connect(self.socket()).expect("redis listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
         Client::on(stream)
     }
 }
@@ -462,7 +462,7 @@ impl Redis {
 const SOCKET: &str = "redis.socket";
 
 /// How long a reply may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Drop for Redis {
     fn drop(&mut self) {
@@ -505,7 +505,7 @@ impl Ours {
     fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.address).expect("the gateway listens");
         stream.set_nodelay(true).expect("a socket");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
         Client::on(stream)
     }
 }

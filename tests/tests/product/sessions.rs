@@ -14,7 +14,7 @@ const WRITERS: usize = 6;
 const UNKNOWN_WANTED: u64 = 5;
 const ROUNDS_MAX: usize = 25;
 /// Longer than any election.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Counts up in a key, by the version that it wrote last, until it is told to stop. How far it came.
 async fn count(client: Client, key: String, stop: Arc<AtomicBool>) -> Result<u64, Error> {
@@ -55,7 +55,7 @@ impl Clients {
         let endpoints = cluster.nodes.iter();
         let endpoints = endpoints.map(|node| format!("127.0.0.1:{}", node.quic_port));
         let options = ClientOptions {
-            timeout: PATIENCE,
+            timeout: WAIT_TIMEOUT,
             ..ClientOptions::new(endpoints, tls.expect("the certificates were just made"))
         };
         Clients {

@@ -2,7 +2,7 @@
 //! including packet headers, heartbeats, and packets that the link drops. The sum may be at most 1.2 times the values
 //! that the node missed. `FLOTILLA_THOROUGH=1` adds larger and slower scenarios.
 
-use flotilla_tests::cluster::{Cluster, Links, Node, PATIENCE, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, Links, Node, WAIT_TIMEOUT, ask, wait_until};
 use flotilla_tests::proxy::Faults;
 use std::time::{Duration, Instant};
 
@@ -117,7 +117,7 @@ impl Scenario {
         let (before, begin) = (sent(), Instant::now());
         cluster.nodes[SLOW].spawn();
         let line_time = Duration::from_secs(self.missing_bytes() / self.bytes_per_second);
-        while !self.has_caught_up(&cluster.nodes[SLOW]) && begin.elapsed() < 4 * line_time + PATIENCE {
+        while !self.has_caught_up(&cluster.nodes[SLOW]) && begin.elapsed() < 4 * line_time + WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by PATIENCE
         }
         let ratio = (sent() - before) as f64 / self.missing_bytes() as f64;

@@ -8,7 +8,7 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 /// How long a command may need until it shows everything: loads and audits come with time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Files of the release that the cluster did not make.
 pub(super) fn missing_files(release: Release, folder: &Path) -> Vec<String> {
@@ -128,7 +128,7 @@ pub(super) fn missing_output(release: Release, folder: &Path) -> Vec<String> {
         let promises: Vec<&str> = block[1..].iter().map(|line| &line[2..]).collect();
         let (begin, may_repeat) = (Instant::now(), !command.starts_with("kv"));
         let mut lost = look(folder, command, exit, &promises);
-        while !lost.is_empty() && may_repeat && begin.elapsed() < PATIENCE {
+        while !lost.is_empty() && may_repeat && begin.elapsed() < WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by PATIENCE
             lost = look(folder, command, exit, &promises);
         }

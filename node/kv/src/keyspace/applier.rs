@@ -5,7 +5,7 @@
 
 use super::span::Span;
 use super::state::{
-    Counters, Outlook, State, deadline_row, deadline_rows, read_deadline_row, user_key, user_row,
+    Counters, RangeStats, State, deadline_row, deadline_rows, read_deadline_row, user_key, user_row,
 };
 use crate::answer::Failure;
 use crate::limits::{DEADLINE_MAX, PURGE_KEYS_MAX, VALUE_BYTES_MAX};
@@ -43,13 +43,13 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     }
 
     /// Ends the batch. Without it the counters are lost. Returns what `outlook` would say now.
-    pub fn finish(self) -> Outlook {
+    pub fn finish(self) -> RangeStats {
         if self.counters != self.loaded {
             self.counters.save(self.state);
         }
-        Outlook {
+        RangeStats {
             steps: self.steps,
-            ..self.counters.outlook()
+            ..self.counters.range_stats()
         }
     }
 

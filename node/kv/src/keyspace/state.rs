@@ -104,7 +104,7 @@ pub fn next_expiry<S: State + ?Sized>(state: &S) -> Option<u64> {
 
 /// What the node wants to know of a group after a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outlook {
+pub struct RangeStats {
     /// See [`next_expiry`].
     pub next_expiry: Option<u64>,
     /// Bytes of its user keys and their values; None: they are being counted.
@@ -116,8 +116,8 @@ pub struct Outlook {
 }
 
 /// As after the last batch.
-pub fn outlook<S: State + ?Sized>(state: &S) -> Outlook {
-    Counters::load(state).outlook()
+pub fn range_stats<S: State + ?Sized>(state: &S) -> RangeStats {
+    Counters::load(state).range_stats()
 }
 
 /// First byte of user keys' rows.
@@ -192,8 +192,8 @@ pub struct Counters {
 }
 
 impl Counters {
-    pub(crate) fn outlook(&self) -> Outlook {
-        Outlook {
+    pub(crate) fn range_stats(&self) -> RangeStats {
+        RangeStats {
             next_expiry: self.next_stamp_due(),
             bytes: self.uncounted.is_none().then_some(self.bytes),
             row_bytes: self.bytes / self.keys.max(1),

@@ -1,4 +1,4 @@
-//! How many keys have a deadline, and how long these still live: for INFO. As a `Look`, this has a format byte of its own: older
+//! How many keys have a deadline, and how long these still live: for INFO. As a `MultiGet`, this has a format byte of its own: older
 //! nodes answer `Undecodable`, and it can be no step of a transaction.
 
 use crate::answer;

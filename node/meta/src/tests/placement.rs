@@ -98,11 +98,11 @@ fn a_node_is_drained_and_comes_back_and_one_that_never_came_can_leave() {
 fn an_operators_labels_count_more_than_the_nodes_own() {
     let mut rows = joined();
     let zone_of = |rows: &Rows, node: usize| {
-        let Answer::Fleet(fleet) = ask(rows, &Query::Fleet { known_version: 0 }) else {
+        let Answer::NodeList(node_list) = ask(rows, &Query::NodeList { known_version: 0 }) else {
             panic!("no fleet")
         };
-        let labels = &fleet.news.expect("all news").nodes[node - 1].member.labels;
-        (fleet.version, labels["zone"].clone())
+        let labels = &node_list.news.expect("all news").nodes[node - 1].member.labels;
+        (node_list.version, labels["zone"].clone())
     };
     let label = |value: Option<&str>| Command::Label {
         node: NodeId(2),
@@ -202,7 +202,7 @@ fn only_what_older_nodes_do_not_know_waits_for_them() {
         Command::Begin(planned(2, 1)),
         Command::Resync,
     ];
-    assert!(old.iter().all(|command| command.rules() == 0));
+    assert!(old.iter().all(|command| command.feature_level() == 0));
     let moves = Planned {
         kind: OperationKind::RemoveReplica,
         ..planned(2, 1)
@@ -214,7 +214,7 @@ fn only_what_older_nodes_do_not_know_waits_for_them() {
     ];
     assert!(
         new.iter()
-            .all(|command| command.rules() == flotilla_kv::feature_level::PLACEMENT_LEVEL)
+            .all(|command| command.feature_level() == flotilla_kv::feature_level::PLACEMENT_LEVEL)
     );
 }
 

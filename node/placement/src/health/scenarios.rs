@@ -82,30 +82,30 @@ fn a_replica_that_waits_for_a_snapshot_is_not_relied_on() {
 
 #[test]
 fn orders_and_explanations_follow_the_survey() {
-    use crate::orders::{Change, Order, Wish, weigh};
+    use crate::orders::{AdminRequest, Change, NodeAction, weigh};
     use crate::testing::cluster;
     let mut surveyed = three();
     surveyed.replicas(2).behind.insert(3, ReplicaState::Snapshot);
-    let mut picture = cluster(3, 3);
-    let drain = Order::Node {
+    let mut cluster_state = cluster(3, 3);
+    let drain = AdminRequest::Node {
         node: 2,
-        wish: Wish::Drain,
+        action: NodeAction::Drain,
     };
-    let remove = Order::Range {
+    let remove = AdminRequest::Range {
         range: 2,
         generation: None,
         change: Change::Remove { from: 2 },
     };
-    assert!(weigh(&picture, &drain).is_ok() && weigh(&picture, &remove).is_ok());
-    picture.facts = Some(Arc::new(surveyed.facts()));
+    assert!(weigh(&cluster_state, &drain).is_ok() && weigh(&cluster_state, &remove).is_ok());
+    cluster_state.facts = Some(Arc::new(surveyed.facts()));
     for order in [drain, remove] {
-        let why = weigh(&picture, &order).unwrap_err().message;
+        let why = weigh(&cluster_state, &order).unwrap_err().message;
         assert!(
             why.starts_with("range 2 would have no majority") && why.contains("node 3"),
             "{why}"
         );
     }
-    let story = crate::explain_range(&picture, 2).unwrap();
+    let story = crate::explain_range(&cluster_state, 2).unwrap();
     assert_eq!(
         (story.live, story.next.why.as_str()),
         (2, "the replica on node 3 waits for a snapshot")

@@ -2,7 +2,7 @@
 //! condition when it applies the order (`meta/condition.rs`).
 
 use super::nodes::absence;
-use crate::picture::Picture;
+use crate::cluster_state::ClusterState;
 use flotilla_meta::condition::{Majorities, node_digest};
 use flotilla_meta::{Command, Condition, NodeState, OperationKind, Planned, Settings};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,20 +11,25 @@ use std::collections::{BTreeMap, BTreeSet};
 ///
 /// Every order depends on the nodes' states, their required labels and the settings. An operation also depends
 /// on its ranges, and an order that lets a node stop depends on the ranges that need the node.
-pub fn condition_for(picture: &Picture, command: &Command) -> Condition {
+pub fn condition_for(cluster_state: &ClusterState, command: &Command) -> Condition {
     let placed_by = |settings: &Settings| -> Vec<String> {
         let names = settings.spread.iter().chain(settings.require.keys());
         names.cloned().collect()
     };
-    let mut labels: BTreeSet<String> = picture.settings.require.keys().cloned().collect();
+    let mut labels: BTreeSet<String> = cluster_state.settings.require.keys().cloned().collect();
     let (mut idle_ranges, mut majorities) = (Vec::new(), None);
     match command {
         Command::Configure(settings) => labels.extend(placed_by(settings)),
         Command::Begin(planned) => {
-            labels.extend(placed_by(&picture.settings));
+            labels.extend(placed_by(&cluster_state.settings));
             idle_ranges.push((planned.group.0, planned.generation));
             if let OperationKind::MergeRange { into } = planned.kind {
-                idle_ranges.extend(picture.ranges.get(&into.0).map(|left| (into.0, left.generation)));
+                idle_ranges.extend(
+                    cluster_state
+                        .ranges
+                        .get(&into.0)
+                        .map(|left| (into.0, left.generation)),
+                );
             }
         }
         Command::Maintain { node, .. }
@@ -33,9 +38,9 @@ pub fn condition_for(picture: &Picture, command: &Command) -> Condition {
             state: NodeState::Draining | NodeState::Leaving,
             ..
         } => {
-            let absent = picture.nodes.keys().copied();
-            let absent = absent.filter(|other| absence(picture, *other).is_some());
-            majorities = Some(majorities_of(picture, node.0, absent.collect()));
+            let absent = cluster_state.nodes.keys().copied();
+            let absent = absent.filter(|other| absence(cluster_state, *other).is_some());
+            majorities = Some(majorities_of(cluster_state, node.0, absent.collect()));
         }
         // With all nodes absent, every range that has or gets a replica on this node depends on it.
         Command::SetNode {
@@ -44,33 +49,36 @@ pub fn condition_for(picture: &Picture, command: &Command) -> Condition {
             ..
         } => {
             majorities = Some(majorities_of(
-                picture,
+                cluster_state,
                 node.0,
-                picture.nodes.keys().copied().collect(),
+                cluster_state.nodes.keys().copied().collect(),
             ))
         }
         _ => {}
     }
-    let nodes = picture.nodes.iter();
+    let nodes = cluster_state.nodes.iter();
     let nodes = nodes.map(|(id, node)| (*id, node.state, &node.labels));
     Condition {
-        nodes: node_digest(nodes, &labels, &picture.maintenance),
+        nodes: node_digest(nodes, &labels, &cluster_state.maintenance),
         labels,
-        settings: picture.settings.clone(),
+        settings: cluster_state.settings.clone(),
         idle_ranges,
         majorities,
     }
 }
 
-fn majorities_of(picture: &Picture, node: u64, absent: BTreeSet<u64>) -> Majorities {
-    let running = picture.running.iter().map(|it| (it.planned.group.0, &it.planned));
+fn majorities_of(cluster_state: &ClusterState, node: u64, absent: BTreeSet<u64>) -> Majorities {
+    let running = cluster_state
+        .running
+        .iter()
+        .map(|it| (it.planned.group.0, &it.planned));
     let running: BTreeMap<u64, &Planned> = running.collect();
     let mut majorities = Majorities {
         node,
         absent,
         accepted: BTreeSet::new(),
     };
-    for (id, range) in &picture.ranges {
+    for (id, range) in &cluster_state.ranges {
         let sets = majorities.dependent_sets(&range.homes, running.get(id).copied());
         majorities.accepted.extend(sets);
     }

@@ -20,7 +20,7 @@ pub enum ErrorKind {
 /// An admin request that was rejected or did not complete.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct OrderError {
+pub struct AdminError {
     /// The kind of error.
     pub kind: ErrorKind,
     /// A description of the error, as one sentence without a full stop.
@@ -29,16 +29,16 @@ pub struct OrderError {
     pub hint: Option<String>,
 }
 
-impl OrderError {
-    pub(super) fn new(kind: ErrorKind, message: impl Into<String>) -> OrderError {
-        OrderError {
+impl AdminError {
+    pub(super) fn new(kind: ErrorKind, message: impl Into<String>) -> AdminError {
+        AdminError {
             kind,
             message: message.into(),
             hint: None,
         }
     }
 
-    pub(super) fn hint(mut self, hint: impl Into<String>) -> OrderError {
+    pub(super) fn hint(mut self, hint: impl Into<String>) -> AdminError {
         self.hint = Some(hint.into());
         self
     }

@@ -1,10 +1,10 @@
 //! Orders about nodes: to stop one for a while, to take one out, to label one.
 
 use super::{
-    BY_HAND, Decision, ErrorKind, OrderError, Wish, after, aside, check_room, check_view, conflict, is_full,
-    is_majority, known, obstacle, spoken,
+    AdminError, BY_HAND, Decision, ErrorKind, NodeAction, after, aside, check_room, check_view, conflict,
+    is_full, is_majority, known, obstacle, spoken,
 };
-use crate::picture::{Picture, Range, is_up};
+use crate::cluster_state::{ClusterState, Range, is_up};
 use crate::words::{counted, named};
 use crate::{forecast, lost, redundancy};
 use flotilla_meta::condition::before_and_after;
@@ -14,38 +14,42 @@ use multiraft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(super) fn weigh(picture: &Picture, id: u64, wish: Wish) -> Result<Decision, OrderError> {
-    let has_left = picture
+pub(super) fn weigh(
+    cluster_state: &ClusterState,
+    id: u64,
+    action: NodeAction,
+) -> Result<Decision, AdminError> {
+    let has_left = cluster_state
         .nodes
         .get(&id)
         .is_some_and(|node| node.state == NodeState::Left);
-    if has_left && matches!(wish, Wish::Decommission | Wish::Replace) {
+    if has_left && matches!(action, NodeAction::Decommission | NodeAction::Replace) {
         // An order may be repeated, also to wait for it.
         return Ok(Decision::already(format!("node {id} has left already")));
     }
-    let state = known(picture, id)?.state;
-    match wish {
-        Wish::Drain | Wish::Undrain | Wish::Stay if picture.nodes[&id].is_declared_lost() => {
+    let state = known(cluster_state, id)?.state;
+    match action {
+        NodeAction::Drain | NodeAction::Undrain | NodeAction::Stay if cluster_state.nodes[&id].is_declared_lost() => {
             Err(conflict(format!("node {id} was declared lost by `flotilla debug recover`"))
                 .hint("wipe its disk, and add the machine as a new node with an unused id"))
         }
-        Wish::Drain => match picture.maintenance_left(id) {
+        NodeAction::Drain => match cluster_state.maintenance_left(id) {
             Some(left) => Ok(in_maintenance(id, left)),
-            None => drain(picture, id, state),
+            None => drain(cluster_state, id, state),
         },
-        Wish::Undrain => undrain(id, state),
-        Wish::Stay => Ok(stay(picture, id, state)),
-        Wish::Replace if is_up(picture, id) => Err(conflict(format!(
+        NodeAction::Undrain => undrain(id, state),
+        NodeAction::Stay => Ok(stay(cluster_state, id, state)),
+        NodeAction::Replace if is_up(cluster_state, id) => Err(conflict(format!(
             "node {id} was heard a moment ago: only one that is down is replaced"
         ))
         .hint(format!(
             "if it has just stopped, try again in a few seconds; `flotilla node decommission {id}` takes it out while it works"
         ))),
-        Wish::Decommission | Wish::Replace => take_out(picture, id, state),
+        NodeAction::Decommission | NodeAction::Replace => take_out(cluster_state, id, state),
     }
 }
 
-fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, OrderError> {
+fn drain(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<Decision, AdminError> {
     match state {
         NodeState::Draining => Ok(Decision::already(format!("node {id} is draining already"))),
         NodeState::Leaving => Err(is_leaving(id)),
@@ -53,10 +57,13 @@ fn drain(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, Order
             "node {id} has not joined yet: there is nothing to drain"
         ))),
         NodeState::Joined => {
-            check_view(picture)?;
-            check_majorities(picture, id, Wish::Drain)?;
-            check_operations(picture, id, Wish::Drain)?;
-            let leads = picture.ranges.values().filter(|range| range.leader == Some(id));
+            check_view(cluster_state)?;
+            check_majorities(cluster_state, id, NodeAction::Drain)?;
+            check_operations(cluster_state, id, NodeAction::Drain)?;
+            let leads = cluster_state
+                .ranges
+                .values()
+                .filter(|range| range.leader == Some(id));
             let says = format!(
                 "node {id} is to lead nothing: other nodes take over {}. Its replicas stay",
                 counted(leads.count(), "range")
@@ -78,7 +85,11 @@ fn in_maintenance(id: u64, left: Duration) -> Decision {
 }
 
 /// Checks a drain with announced maintenance. For a node that is draining already, only the end is set.
-pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result<Decision, OrderError> {
+pub(super) fn maintain(
+    cluster_state: &ClusterState,
+    id: u64,
+    duration: Duration,
+) -> Result<Decision, AdminError> {
     let milliseconds = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if milliseconds > MAINTENANCE_MS_MAX {
         let most = spoken(Duration::from_millis(MAINTENANCE_MS_MAX));
@@ -86,10 +97,10 @@ pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result
             "maintenance of {} is too long: the limit is {most}",
             spoken(duration)
         );
-        return Err(OrderError::new(ErrorKind::Usage, why)
+        return Err(AdminError::new(ErrorKind::Usage, why)
             .hint("give the order again later to extend the maintenance"));
     }
-    let drained = drain(picture, id, known(picture, id)?.state)?;
+    let drained = drain(cluster_state, id, known(cluster_state, id)?.state)?;
     let says = format!(
         "{}. It is not replaced for the next {}, and then its drain ends",
         drained.says,
@@ -99,7 +110,7 @@ pub(super) fn maintain(picture: &Picture, id: u64, duration: Duration) -> Result
     Ok(Decision::send(Command::Maintain { node, milliseconds }, says))
 }
 
-fn undrain(id: u64, state: NodeState) -> Result<Decision, OrderError> {
+fn undrain(id: u64, state: NodeState) -> Result<Decision, AdminError> {
     match state {
         NodeState::Draining => {
             let says = format!("node {id} may lead ranges again");
@@ -110,11 +121,11 @@ fn undrain(id: u64, state: NodeState) -> Result<Decision, OrderError> {
     }
 }
 
-fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
+fn stay(cluster_state: &ClusterState, id: u64, state: NodeState) -> Decision {
     match state {
         NodeState::Leaving => {
             let mut says = format!("node {id} stays, and may have replicas and lead ranges again");
-            let planned = picture.running.iter().map(|operation| &operation.planned);
+            let planned = cluster_state.running.iter().map(|operation| &operation.planned);
             let node = NodeId(id);
             if let count @ 1.. = planned.filter(|it| it.takes_replica_off(node)).count() {
                 says += &format!(". Cancelled: {} away from it", counted(count, "move"));
@@ -125,40 +136,43 @@ fn stay(picture: &Picture, id: u64, state: NodeState) -> Decision {
     }
 }
 
-fn take_out(picture: &Picture, id: u64, state: NodeState) -> Result<Decision, OrderError> {
+fn take_out(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<Decision, AdminError> {
     if state == NodeState::Leaving {
         return Ok(Decision::already(format!("node {id} is leaving already")));
     }
-    if picture.maintenance.contains_key(&id) && !is_up(picture, id) {
+    if cluster_state.maintenance.contains_key(&id) && !is_up(cluster_state, id) {
         let why = format!("node {id} is down for announced maintenance, and is expected to return");
         let hint = format!("if it will not return, end the maintenance first: `flotilla node undrain {id}`");
         return Err(conflict(why).hint(hint));
     }
-    let replicas = picture.ranges.values().filter(|range| range.homes.contains(&id));
+    let replicas = cluster_state
+        .ranges
+        .values()
+        .filter(|range| range.homes.contains(&id));
     let command = set(id, NodeState::Leaving);
-    if replicas.clone().next().is_none() && !is_up(picture, id) {
+    if replicas.clone().next().is_none() && !is_up(cluster_state, id) {
         // Nothing depends on it, however few nodes are heard.
         let says = format!("node {id} leaves for good: it has no replicas");
         return Ok(Decision::send(command, says));
     }
-    check_view(picture)?;
-    check_majorities(picture, id, Wish::Decommission)?;
-    check_operations(picture, id, Wish::Decommission)?;
+    check_view(cluster_state)?;
+    check_majorities(cluster_state, id, NodeAction::Decommission)?;
+    check_operations(cluster_state, id, NodeAction::Decommission)?;
     let mut says = format!(
         "node {id} leaves for good, once other nodes have its {}",
         counted(replicas.count(), "replica")
     );
-    let then = after(picture, &command);
-    check_room(picture, &then)?;
+    let then = after(cluster_state, &command);
+    check_room(cluster_state, &then)?;
     let end = check_way_out(then, id)?;
-    if let Some(warning) = zone_warning(picture, &end) {
+    if let Some(warning) = zone_warning(cluster_state, &end) {
         says += &format!(". Warning: {warning}");
     }
     Ok(Decision::send(command, says))
 }
 
 /// Returns a warning if ranges tolerate the loss of any one zone as they are placed `now`, but not in the `end`.
-fn zone_warning(now: &Picture, end: &Picture) -> Option<String> {
+fn zone_warning(now: &ClusterState, end: &ClusterState) -> Option<String> {
     let exposed: BTreeSet<u64> = redundancy::zone_dependence(now).into_values().flatten().collect();
     let losses = redundancy::zone_dependence(end)
         .into_iter()
@@ -177,7 +191,7 @@ fn zone_warning(now: &Picture, end: &Picture) -> Option<String> {
 }
 
 /// Refuses an order that the scheduler would not complete. Returns the forecast for the ranges that are on the node.
-fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, OrderError> {
+fn check_way_out(mut then: ClusterState, id: u64) -> Result<ClusterState, AdminError> {
     then.ranges.retain(|_, range| range.homes.contains(&id));
     then.settings.is_paused = true; // only what must be
     let (_, end, mut blocked) = forecast(&then, usize::MAX);
@@ -195,10 +209,10 @@ fn check_way_out(mut then: Picture, id: u64) -> Result<Picture, OrderError> {
 }
 
 /// Refuses to let a node stop if a range will need it once an operation in flight is done.
-fn check_operations(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderError> {
-    for operation in &picture.running {
+fn check_operations(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<(), AdminError> {
+    for operation in &cluster_state.running {
         let planned = &operation.planned;
-        let Some(range) = picture.ranges.get(&planned.group.0) else {
+        let Some(range) = cluster_state.ranges.get(&planned.group.0) else {
             continue;
         };
         let [before, homes] = before_and_after(&range.homes, Some(planned));
@@ -210,10 +224,10 @@ fn check_operations(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderE
         let others = homes.iter().filter(|home| **home != id);
         let absent: Vec<String> = others
             .clone()
-            .filter_map(|home| absence(picture, *home))
+            .filter_map(|home| absence(cluster_state, *home))
             .collect();
         // A range's only replica can still be moved off a node that leaves.
-        let can_move = wish != Wish::Drain && homes == [id];
+        let can_move = action != NodeAction::Drain && homes == [id];
         if homes.contains(&id) && !can_move && !is_majority(others.count() - absent.len(), homes.len()) {
             let (number, kind) = (operation.id, planned.kind);
             let why = format!(
@@ -235,22 +249,23 @@ fn set(id: u64, state: NodeState) -> Command {
     }
 }
 
-fn is_leaving(id: u64) -> OrderError {
+fn is_leaving(id: u64) -> AdminError {
     conflict(format!("node {id} is leaving")).hint(format!(
         "`flotilla node decommission {id} --cancel` takes that back"
     ))
 }
 
 /// Refuses to go on if ranges could decide nothing once this node stops. Draining nodes may stop at any time, too.
-fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderError> {
-    let verdict = redundancy::verdict(picture);
+fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<(), AdminError> {
+    let verdict = redundancy::verdict(cluster_state);
     // Its only voter can be moved as long as it is there.
-    let can_go = |range: &Range| wish != Wish::Drain && range.voters().eq([id]) && is_up(picture, id);
+    let can_go =
+        |range: &Range| action != NodeAction::Drain && range.voters().eq([id]) && is_up(cluster_state, id);
     let mut ranges = verdict.ranges_needing(id);
     if ranges.is_empty() {
-        ranges = shared_with_drained(picture, id);
+        ranges = shared_with_drained(cluster_state, id);
     }
-    ranges.retain(|range| !picture.ranges.get(range).is_some_and(can_go));
+    ranges.retain(|range| !cluster_state.ranges.get(range).is_some_and(can_go));
     if ranges.is_empty() {
         return Ok(());
     }
@@ -267,20 +282,20 @@ fn check_majorities(picture: &Picture, id: u64, wish: Wish) -> Result<(), OrderE
             "start those nodes again, let them catch up, repair their links, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
         }
     };
-    Err(conflict(why + &aside(&absent)).hint(lost::advice_or(picture, &ranges, hint)))
+    Err(conflict(why + &aside(&absent)).hint(lost::advice_or(cluster_state, &ranges, hint)))
 }
 
 /// Returns the ranges in the map that have no majority without this node and those that are draining already.
 ///
 /// The verdict finds these, too, unless its survey is older than the map. The order's condition accepts every
 /// replica set in the map, so none of them may go unchecked.
-fn shared_with_drained(picture: &Picture, id: u64) -> Vec<u64> {
+fn shared_with_drained(cluster_state: &ClusterState, id: u64) -> Vec<u64> {
     let may_stop = |home: &u64| {
-        let node = picture.nodes.get(home);
+        let node = cluster_state.nodes.get(home);
         *home == id || node.is_some_and(|node| node.state == NodeState::Draining)
     };
-    let is_idle = |range: u64| picture.running.iter().all(|it| it.planned.group.0 != range);
-    let shared = picture.ranges.iter().filter(|(number, range)| {
+    let is_idle = |range: u64| cluster_state.running.iter().all(|it| it.planned.group.0 != range);
+    let shared = cluster_state.ranges.iter().filter(|(number, range)| {
         let (voters, stopping) = (range.voters().count(), range.voters().filter(may_stop).count());
         let is_shared = stopping > 1 && range.voters().any(|home| home == id);
         is_shared && !is_majority(voters - stopping, voters) && is_idle(**number)
@@ -289,35 +304,37 @@ fn shared_with_drained(picture: &Picture, id: u64) -> Vec<u64> {
 }
 
 /// Why a node is not to be counted on; None: it is.
-pub(super) fn absence(picture: &Picture, id: u64) -> Option<String> {
-    let is_draining = picture
+pub(super) fn absence(cluster_state: &ClusterState, id: u64) -> Option<String> {
+    let is_draining = cluster_state
         .nodes
         .get(&id)
         .is_some_and(|node| node.state == NodeState::Draining);
-    match (is_up(picture, id), is_draining) {
+    match (is_up(cluster_state, id), is_draining) {
         (false, _) => Some(format!("node {id} is down")),
         (true, true) => Some(format!("node {id} is draining")),
-        (true, false) => is_full(picture, id).then(|| format!("node {id} is short of disk space")),
+        (true, false) => is_full(cluster_state, id).then(|| format!("node {id} is short of disk space")),
     }
 }
 
 pub(super) fn label(
-    picture: &Picture,
+    cluster_state: &ClusterState,
     id: u64,
     labels: &BTreeMap<String, Option<String>>,
-) -> Result<Decision, OrderError> {
-    known(picture, id)?;
+) -> Result<Decision, AdminError> {
+    known(cluster_state, id)?;
     let command = Command::Label {
         node: NodeId(id),
         labels: labels.clone(),
     };
-    let then = after(picture, &command);
+    let then = after(cluster_state, &command);
     if then.nodes[&id].labels.len() > LABELS_MAX {
         return Err(conflict(format!("a node has at most {LABELS_MAX} labels")));
     }
-    let can_host = |picture: &Picture| obstacle(&picture.settings, id, &picture.nodes[&id]).is_none();
-    if can_host(picture) && !can_host(&then) {
-        check_room(picture, &then)?;
+    let can_host = |cluster_state: &ClusterState| {
+        obstacle(&cluster_state.settings, id, &cluster_state.nodes[&id]).is_none()
+    };
+    if can_host(cluster_state) && !can_host(&then) {
+        check_room(cluster_state, &then)?;
     }
     let said = labels.iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),

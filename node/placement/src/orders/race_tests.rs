@@ -75,7 +75,7 @@ impl Meta {
         Answer::decode(&evaluate(&*self.rows.borrow(), &query.encode())).unwrap()
     }
 
-    fn picture(&self) -> Picture {
+    fn cluster_state(&self) -> ClusterState {
         let (from, limit) = (Vec::new(), 100);
         let queries = [
             Query::Overview { journal: 0 },
@@ -108,12 +108,12 @@ impl Meta {
             };
             (id, node)
         });
-        let mut picture = compose(nodes.collect(), overview.meta.as_ref(), &ranges, placement);
+        let mut cluster_state = compose(nodes.collect(), overview.meta.as_ref(), &ranges, placement);
         if !maintenance.is_empty() {
-            picture.meta_clock = clock;
+            cluster_state.meta_clock = clock;
         }
-        picture.set_maintenance(maintenance, |_| 600);
-        picture
+        cluster_state.set_maintenance(maintenance, |_| 600);
+        cluster_state
     }
 
     fn report(&self, group: u64, generation: u64, homes: &[u64]) {
@@ -126,7 +126,7 @@ impl Meta {
         );
     }
 
-    fn give(&self, order: &Order) -> Result<Submitted, OrderError> {
+    fn give(&self, order: &AdminRequest) -> Result<Submitted, AdminError> {
         Race::new(self, &|_| {}).give(order)
     }
 }
@@ -150,7 +150,7 @@ impl<'a> Race<'a> {
         }
     }
 
-    fn give(&self, order: &Order) -> Result<Submitted, OrderError> {
+    fn give(&self, order: &AdminRequest) -> Result<Submitted, AdminError> {
         let future = std::pin::pin!(submit(self, order));
         match future.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => result,
@@ -160,59 +160,59 @@ impl<'a> Race<'a> {
 }
 
 impl Channel for Race<'_> {
-    type Error = OrderError;
+    type Error = AdminError;
 
-    async fn picture(&self) -> Result<Picture, OrderError> {
-        let picture = self.meta.picture();
+    async fn cluster_state(&self) -> Result<ClusterState, AdminError> {
+        let cluster_state = self.meta.cluster_state();
         self.attempts.set(self.attempts.get() + 1);
         (self.between)(self.attempts.get());
-        Ok(picture)
+        Ok(cluster_state)
     }
 
-    async fn send(&self, command: &Command) -> Result<Option<Answer>, OrderError> {
-        let is_known = !self.is_mixed || command.rules() < flotilla_kv::feature_level::FENCING_LEVEL;
+    async fn send(&self, command: &Command) -> Result<Option<Answer>, AdminError> {
+        let is_known = !self.is_mixed || command.feature_level() < flotilla_kv::feature_level::FENCING_LEVEL;
         Ok(is_known.then(|| self.meta.apply(command)))
     }
 }
 
-fn of_node(node: u64, wish: Wish) -> Order {
-    Order::Node { node, wish }
+fn of_node(node: u64, action: NodeAction) -> AdminRequest {
+    AdminRequest::Node { node, action }
 }
 
-fn of_range(range: u64, change: Change) -> Order {
-    Order::Range {
+fn of_range(range: u64, change: Change) -> AdminRequest {
+    AdminRequest::Range {
         range,
         generation: None,
         change,
     }
 }
 
-fn rules(change: impl Fn(&mut Rules)) -> Order {
+fn rules(change: impl Fn(&mut Rules)) -> AdminRequest {
     let mut rules = Rules::default();
     change(&mut rules);
-    Order::Rules(rules)
+    AdminRequest::Rules(rules)
 }
 
-fn label(node: u64, name: &str, value: &str) -> Order {
+fn label(node: u64, name: &str, value: &str) -> AdminRequest {
     let labels = BTreeMap::from([(name.to_owned(), Some(value.to_owned()))]);
-    Order::Label { node, labels }
+    AdminRequest::Label { node, labels }
 }
 
-fn maintain(node: u64, seconds: u64) -> Order {
+fn maintain(node: u64, seconds: u64) -> AdminRequest {
     let duration = Duration::from_secs(seconds);
-    Order::Maintain { node, duration }
+    AdminRequest::Maintain { node, duration }
 }
 
-fn orders() -> Vec<Order> {
+fn orders() -> Vec<AdminRequest> {
     let ssd = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
     vec![
-        of_node(1, Wish::Drain),
-        of_node(2, Wish::Drain),
-        of_node(4, Wish::Drain),
+        of_node(1, NodeAction::Drain),
+        of_node(2, NodeAction::Drain),
+        of_node(4, NodeAction::Drain),
         maintain(3, 60),
-        of_node(1, Wish::Decommission),
-        of_node(2, Wish::Decommission),
-        of_node(5, Wish::Decommission),
+        of_node(1, NodeAction::Decommission),
+        of_node(2, NodeAction::Decommission),
+        of_node(5, NodeAction::Decommission),
         label(2, "disk", "hdd"),
         label(4, "disk", "hdd"),
         rules(|rules| rules.replicas = Some(5)),
@@ -228,13 +228,13 @@ fn orders() -> Vec<Order> {
 }
 
 /// Returns the pairs of orders that end differently at the same time than one after the other.
-fn differences(start: &Meta, is_mixed: bool) -> Vec<(Order, Order)> {
+fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)> {
     let (orders, mut found) = (orders(), Vec::new());
     let pairs = orders
         .iter()
         .flat_map(|first| orders.iter().map(move |second| (first, second)));
     // An order that is refused or has no effect changes nothing, so it counts as having come first.
-    let has_effect = |order| weigh(&start.picture(), order).is_ok_and(|it| it.command.is_some());
+    let has_effect = |order| weigh(&start.cluster_state(), order).is_ok_and(|it| it.command.is_some());
     for (winner, loser) in pairs.filter(|(_, loser)| has_effect(loser)) {
         let (serial, racing) = (start.clone(), start.clone());
         let _ = serial.give(winner);
@@ -248,7 +248,9 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(Order, Order)> {
             is_mixed,
             ..Race::new(&racing, &between)
         };
-        if race.give(loser).map(|it| it.operation) != expected || racing.picture() != serial.picture() {
+        if race.give(loser).map(|it| it.operation) != expected
+            || racing.cluster_state() != serial.cluster_state()
+        {
             found.push((winner.clone(), loser.clone()));
         }
     }
@@ -259,15 +261,18 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(Order, Order)> {
 fn any_two_simultaneous_orders_end_as_they_would_one_after_the_other() {
     let five = Meta::new();
     let four = five.clone();
-    four.give(&of_node(5, Wish::Decommission)).unwrap();
+    four.give(&of_node(5, NodeAction::Decommission)).unwrap();
     let required = four.clone();
     required.give(&orders()[11]).unwrap();
-    assert!(!required.picture().settings.require.is_empty());
+    assert!(!required.cluster_state().settings.require.is_empty());
     for start in [&five, &four, &required] {
         assert_eq!(differences(start, false), []);
     }
     let unconditional = differences(&four, true);
-    let both_leave = (of_node(1, Wish::Decommission), of_node(2, Wish::Decommission));
+    let both_leave = (
+        of_node(1, NodeAction::Decommission),
+        of_node(2, NodeAction::Decommission),
+    );
     assert!(unconditional.contains(&both_leave), "the test must see the race");
 }
 
@@ -275,7 +280,7 @@ fn any_two_simultaneous_orders_end_as_they_would_one_after_the_other() {
 fn more_replicas_and_a_decommission_exclude_each_other_before_the_ranges_have_grown() {
     let pair = [
         rules(|rules| rules.replicas = Some(5)),
-        of_node(5, Wish::Decommission),
+        of_node(5, NodeAction::Decommission),
     ];
     for (first, second) in [(0, 1), (1, 0)] {
         let meta = Meta::new();
@@ -287,7 +292,10 @@ fn more_replicas_and_a_decommission_exclude_each_other_before_the_ranges_have_gr
 
 #[test]
 fn a_drain_and_the_removal_of_another_replica_exclude_each_other() {
-    let pair = [of_node(1, Wish::Drain), of_range(2, Change::Remove { from: 3 })];
+    let pair = [
+        of_node(1, NodeAction::Drain),
+        of_range(2, Change::Remove { from: 3 }),
+    ];
     for (first, second) in [(0, 1), (1, 0)] {
         let meta = Meta::new();
         meta.give(&pair[first]).unwrap();
@@ -299,10 +307,10 @@ fn a_drain_and_the_removal_of_another_replica_exclude_each_other() {
 #[test]
 fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
     let meta = Meta::new();
-    meta.give(&of_node(1, Wish::Drain)).unwrap();
+    meta.give(&of_node(1, NodeAction::Drain)).unwrap();
     let moves = |_| meta.report(2, 2, &[1, 2, 4]);
     let why = Race::new(&meta, &moves)
-        .give(&of_node(4, Wish::Drain))
+        .give(&of_node(4, NodeAction::Drain))
         .unwrap_err();
     assert_eq!(why.kind, ErrorKind::Conflict);
     assert!(why.message.contains("node 1 is draining"), "{why}");
@@ -311,16 +319,16 @@ fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
 #[test]
 fn a_survey_that_is_older_than_the_map_does_not_allow_a_drain() {
     let meta = Meta::new();
-    meta.give(&of_node(1, Wish::Drain)).unwrap();
-    let drain = of_node(4, Wish::Drain);
-    assert!(weigh(&meta.picture(), &drain).is_ok());
-    let survey = crate::redundancy::verdict(&meta.picture()).facts;
+    meta.give(&of_node(1, NodeAction::Drain)).unwrap();
+    let drain = of_node(4, NodeAction::Drain);
+    assert!(weigh(&meta.cluster_state(), &drain).is_ok());
+    let survey = crate::redundancy::verdict(&meta.cluster_state()).facts;
     meta.report(2, 2, &[1, 2, 4]);
-    let picture = Picture {
+    let cluster_state = ClusterState {
         facts: Some(std::sync::Arc::new(survey)),
-        ..meta.picture()
+        ..meta.cluster_state()
     };
-    let why = weigh(&picture, &drain).unwrap_err().message;
+    let why = weigh(&cluster_state, &drain).unwrap_err().message;
     assert!(why.starts_with("range 2 would have no majority"), "{why}");
 }
 
@@ -356,16 +364,16 @@ fn an_order_that_always_loses_fails_without_an_effect() {
     let meta = Meta::new();
     let toggles = |attempt| drop(meta.give(&rules(|rules| rules.is_paused = Some(attempt % 2 == 1))));
     let why = Race::new(&meta, &toggles)
-        .give(&of_node(1, Wish::Drain))
+        .give(&of_node(1, NodeAction::Drain))
         .unwrap_err();
     assert_eq!(why.kind, ErrorKind::TimedOut, "{why}");
-    assert_eq!(meta.picture().nodes[&1].state, NodeState::Joined);
+    assert_eq!(meta.cluster_state().nodes[&1].state, NodeState::Joined);
 }
 
 /// Begins the scheduler's next steps, and returns the answers.
-fn begin_planned(meta: &Meta, picture: &Picture) -> Vec<Answer> {
-    let steps = crate::plan(picture).steps.into_iter().map(Command::Begin);
-    let conditional = steps.map(|step| step.only_if(condition_for(picture, &step)));
+fn begin_planned(meta: &Meta, cluster_state: &ClusterState) -> Vec<Answer> {
+    let steps = crate::plan(cluster_state).steps.into_iter().map(Command::Begin);
+    let conditional = steps.map(|step| step.only_if(condition_for(cluster_state, &step)));
     conditional.map(|step| meta.apply(&step)).collect()
 }
 
@@ -375,23 +383,23 @@ fn cancelling_a_decommission_stops_its_moves_and_those_that_were_only_planned() 
         let meta = Meta::new();
         meta.give(&rules(|rules| rules.is_paused = Some(true))).unwrap();
         let unrelated = meta.give(&of_range(2, Change::Move { from: 1, to: Some(4) }));
-        meta.give(&of_node(5, Wish::Decommission)).unwrap();
-        let leaving = meta.picture();
+        meta.give(&of_node(5, NodeAction::Decommission)).unwrap();
+        let leaving = meta.cluster_state();
         begin_planned(&meta, &leaving);
-        assert_eq!(meta.picture().running.len(), 4, "node 5 has three replicas");
+        assert_eq!(meta.cluster_state().running.len(), 4, "node 5 has three replicas");
         let race = Race {
             is_mixed,
             ..Race::new(&meta, &|_| {})
         };
-        race.give(&of_node(5, Wish::Stay)).unwrap();
+        race.give(&of_node(5, NodeAction::Stay)).unwrap();
         let late = begin_planned(&meta, &leaving);
         assert!(
             late.iter()
                 .all(|it| matches!(it, Answer::Refused(Refused::Changed(_))))
         );
-        let running: Vec<u64> = meta.picture().running.iter().map(|it| it.id).collect();
+        let running: Vec<u64> = meta.cluster_state().running.iter().map(|it| it.id).collect();
         assert_eq!(running, [unrelated.unwrap().operation.unwrap()]);
-        assert_eq!(meta.picture().nodes[&5].state, NodeState::Joined);
+        assert_eq!(meta.cluster_state().nodes[&5].state, NodeState::Joined);
     }
 }
 
@@ -404,27 +412,27 @@ fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
     meta.dead = vec![5];
     meta.clock.set(60_999);
     meta.apply(&end);
-    let picture = Picture::decode(&meta.picture().encode()).unwrap();
-    assert_eq!(picture.maintenance, BTreeMap::from([(5, 61_000)]));
-    assert_eq!(picture.maintenance_left(5), Some(Duration::from_millis(1)));
-    assert_eq!(crate::plan(&picture).repairs, 0);
-    let why = meta.give(&of_node(5, Wish::Replace)).unwrap_err();
+    let cluster_state = ClusterState::decode(&meta.cluster_state().encode()).unwrap();
+    assert_eq!(cluster_state.maintenance, BTreeMap::from([(5, 61_000)]));
+    assert_eq!(cluster_state.maintenance_left(5), Some(Duration::from_millis(1)));
+    assert_eq!(crate::plan(&cluster_state).repairs, 0);
+    let why = meta.give(&of_node(5, NodeAction::Replace)).unwrap_err();
     assert!(why.message.contains("maintenance"), "{why}");
     meta.clock.set(61_000);
     meta.apply(&end);
-    let picture = meta.picture();
+    let cluster_state = meta.cluster_state();
     assert_eq!(
-        (picture.nodes[&5].state, picture.maintenance.len()),
+        (cluster_state.nodes[&5].state, cluster_state.maintenance.len()),
         (NodeState::Joined, 0)
     );
-    assert!(crate::plan(&picture).repairs > 0);
+    assert!(crate::plan(&cluster_state).repairs > 0);
 }
 
 #[test]
 fn a_plain_drain_keeps_an_announced_maintenance_and_says_when_it_ends() {
     let meta = Meta::new();
     meta.give(&maintain(5, 7200)).unwrap();
-    let decision = meta.give(&of_node(5, Wish::Drain)).unwrap().decision;
+    let decision = meta.give(&of_node(5, NodeAction::Drain)).unwrap().decision;
     assert_eq!(decision.command, None);
     for part in ["ends in 2h", "node drain 5 --for", "node undrain 5"] {
         assert!(decision.says.contains(part), "{}", decision.says);
@@ -438,12 +446,12 @@ fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
     let meta = Meta::new();
     for order in [
         maintain(5, 60),
-        of_node(5, Wish::Undrain),
-        of_node(5, Wish::Drain),
+        of_node(5, NodeAction::Undrain),
+        of_node(5, NodeAction::Drain),
     ] {
         meta.give(&order).unwrap();
     }
-    assert_eq!(meta.picture().maintenance, BTreeMap::new());
+    assert_eq!(meta.cluster_state().maintenance, BTreeMap::new());
     assert_eq!(
         meta.give(&maintain(5, 31 * 86_400)).unwrap_err().kind,
         ErrorKind::Usage
@@ -464,38 +472,38 @@ fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
 #[test]
 fn pictures_can_be_read_across_versions() {
     let meta = Meta::new();
-    let plain = meta.picture();
+    let plain = meta.cluster_state();
     assert_eq!(
-        Picture::decode(&postcard::to_stdvec(&plain).unwrap()),
+        ClusterState::decode(&postcard::to_stdvec(&plain).unwrap()),
         Some(plain)
     );
     meta.give(&maintain(5, 60)).unwrap();
-    let as_older: Picture = postcard::from_bytes(&meta.picture().encode()).unwrap();
-    assert_eq!(as_older.nodes, meta.picture().nodes);
+    let as_older: ClusterState = postcard::from_bytes(&meta.cluster_state().encode()).unwrap();
+    assert_eq!(as_older.nodes, meta.cluster_state().nodes);
 }
 
 #[test]
 fn the_command_of_an_older_command_line_is_read_as_the_order_that_it_came_from() {
     let meta = Meta::new();
-    let picture = meta.picture();
-    let baseline = Baseline::of(&picture);
-    let command = |order: &Order| weigh(&picture, order).unwrap().command.unwrap();
+    let cluster_state = meta.cluster_state();
+    let baseline = Baseline::of(&cluster_state);
+    let command = |order: &AdminRequest| weigh(&cluster_state, order).unwrap().command.unwrap();
     for sent in orders().iter().map(command).filter(Command::needs_condition) {
         assert_eq!(command(&baseline.order_of(&sent).unwrap()), sent);
     }
     let pause = command(&rules(|rules| rules.is_paused = Some(true)));
     meta.give(&rules(|rules| rules.ranges = Some(40))).unwrap();
     meta.give(&baseline.order_of(&pause).unwrap()).unwrap();
-    let settings = meta.picture().settings;
+    let settings = meta.cluster_state().settings;
     assert_eq!((settings.is_paused, settings.ranges), (true, 40));
 
-    meta.give(&of_node(5, Wish::Drain)).unwrap();
-    let drained = meta.picture();
-    let undrain = weigh(&drained, &of_node(5, Wish::Undrain))
+    meta.give(&of_node(5, NodeAction::Drain)).unwrap();
+    let drained = meta.cluster_state();
+    let undrain = weigh(&drained, &of_node(5, NodeAction::Undrain))
         .unwrap()
         .command
         .unwrap();
-    meta.give(&of_node(5, Wish::Decommission)).unwrap();
+    meta.give(&of_node(5, NodeAction::Decommission)).unwrap();
     let why = meta.give(&Baseline::of(&drained).order_of(&undrain).unwrap());
     assert_eq!(why.unwrap_err().message, "node 5 is leaving");
 }
@@ -503,7 +511,7 @@ fn the_command_of_an_older_command_line_is_read_as_the_order_that_it_came_from()
 #[test]
 fn a_condition_wraps_only_plain_orders() {
     let meta = Meta::new();
-    let condition = condition_for(&meta.picture(), &Command::Resync);
+    let condition = condition_for(&meta.cluster_state(), &Command::Resync);
     let stay = Command::Stay { node: NodeId(1) };
     for inner in [Command::Resync, stay.only_if(condition.clone())] {
         let answer = meta.apply(&inner.only_if(condition.clone()));

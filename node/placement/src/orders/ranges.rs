@@ -1,11 +1,11 @@
 //! Orders about single ranges: one replica more, less or elsewhere, another leader.
 
 use super::{
-    BY_HAND, Change, Decision, ErrorKind, OrderError, aside, check_view, conflict, is_majority, known,
+    AdminError, BY_HAND, Change, Decision, ErrorKind, aside, check_view, conflict, is_majority, known,
     obstacle, wanted,
 };
+use crate::cluster_state::{ClusterState, Node, Range, answers, is_up};
 use crate::lost;
-use crate::picture::{Node, Picture, Range, answers, is_up};
 use crate::words::named;
 use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::{Command, NodeState, OperationKind, Planned};
@@ -13,22 +13,26 @@ use multiraft::{GroupId, NodeId};
 
 /// A range, and what is known around it.
 struct At<'a> {
-    picture: &'a Picture,
+    cluster_state: &'a ClusterState,
     id: u64,
     range: &'a Range,
 }
 
 pub(super) fn weigh(
-    picture: &Picture,
+    cluster_state: &ClusterState,
     id: u64,
     generation: Option<u64>,
     change: Change,
-) -> Result<Decision, OrderError> {
-    let range = picture.ranges.get(&id).ok_or_else(|| {
-        OrderError::new(ErrorKind::NotFound, format!("there is no range {id}"))
+) -> Result<Decision, AdminError> {
+    let range = cluster_state.ranges.get(&id).ok_or_else(|| {
+        AdminError::new(ErrorKind::NotFound, format!("there is no range {id}"))
             .hint("`flotilla range ls` lists them")
     })?;
-    let at = At { picture, id, range };
+    let at = At {
+        cluster_state,
+        id,
+        range,
+    };
     at.check_ready(generation)?;
     match change {
         Change::Add { to } => at.add(to),
@@ -44,8 +48,8 @@ pub(super) fn weigh(
 }
 
 impl At<'_> {
-    fn add(&self, to: Option<u64>) -> Result<Decision, OrderError> {
-        let (id, wanted) = (self.id, wanted(self.picture, self.id));
+    fn add(&self, to: Option<u64>) -> Result<Decision, AdminError> {
+        let (id, wanted) = (self.id, wanted(self.cluster_state, self.id));
         if self.range.homes.len() >= wanted {
             let why = format!("range {id} has all {wanted} replicas that it should have");
             let hint = format!("`flotilla range move-replica {id} --from NODE` moves one");
@@ -56,7 +60,7 @@ impl At<'_> {
         Ok(self.plan(OperationKind::AddReplica, to, says))
     }
 
-    fn remove(&self, from: u64) -> Result<Decision, OrderError> {
+    fn remove(&self, from: u64) -> Result<Decision, AdminError> {
         self.check_home(from)?;
         let id = self.id;
         let others: Vec<u64> = self
@@ -68,12 +72,12 @@ impl At<'_> {
             .collect();
         // A draining node may stop at any time.
         let is_draining = |home: &u64| {
-            let node = self.picture.nodes.get(home);
+            let node = self.cluster_state.nodes.get(home);
             node.is_some_and(|node| node.state == NodeState::Draining)
         };
         let up = others.iter().copied();
-        let up = up.filter(|home| answers(self.picture, self.range, *home));
-        let verdict = crate::redundancy::verdict(self.picture);
+        let up = up.filter(|home| answers(self.cluster_state, self.range, *home));
+        let verdict = crate::redundancy::verdict(self.cluster_state);
         let is_behind = |home: &u64| verdict.range(id).is_some_and(|range| range.is_behind(*home));
         let (behind, up): (Vec<u64>, Vec<u64>) = up.partition(is_behind);
         let (draining, up): (Vec<u64>, Vec<u64>) = up.into_iter().partition(is_draining);
@@ -86,7 +90,7 @@ impl At<'_> {
                 "`flotilla range move-replica {id} --from {from}` moves it instead"
             )));
         }
-        let wanted = wanted(self.picture, id);
+        let wanted = wanted(self.cluster_state, id);
         let then = match others.len() < wanted {
             true => format!(
                 ". It then has {} of {wanted}, and gets another one by itself",
@@ -98,7 +102,7 @@ impl At<'_> {
         Ok(self.plan(OperationKind::RemoveReplica, from, says))
     }
 
-    fn move_to(&self, from: u64, to: Option<u64>) -> Result<Decision, OrderError> {
+    fn move_to(&self, from: u64, to: Option<u64>) -> Result<Decision, AdminError> {
         self.check_home(from)?;
         let to = self.target(to, Some(from))?;
         let says = format!(
@@ -109,14 +113,14 @@ impl At<'_> {
         Ok(self.plan(kind, to, says))
     }
 
-    fn lead(&self, to: Option<u64>) -> Result<Decision, OrderError> {
+    fn lead(&self, to: Option<u64>) -> Result<Decision, AdminError> {
         let id = self.id;
         let to = match to {
             Some(to) => {
                 self.check_home(to)?;
                 self.unfit_to_lead(to).map_or(Ok(to), |why| Err(conflict(why)))?
             }
-            None => self.heir()?,
+            None => self.successor()?,
         };
         if self.range.leader == Some(to) {
             return Ok(Decision::already(format!("node {to} leads range {id} already")));
@@ -125,18 +129,18 @@ impl At<'_> {
         Ok(self.plan(OperationKind::TransferLeader, to, says))
     }
 
-    fn merge(&self) -> Result<Decision, OrderError> {
-        let (id, picture) = (self.id, self.picture);
+    fn merge(&self) -> Result<Decision, AdminError> {
+        let (id, cluster_state) = (self.id, self.cluster_state);
         let next = self
             .range
             .next
-            .and_then(|next| Some((next, picture.ranges.get(&next)?)));
+            .and_then(|next| Some((next, cluster_state.ranges.get(&next)?)));
         let Some((next, range)) = next else {
             let why = format!("no range that is known begins where range {id} ends");
             return Err(conflict(why).hint("`flotilla range ls` lists them in key order"));
         };
         let right = At {
-            picture,
+            cluster_state,
             id: next,
             range,
         };
@@ -165,14 +169,14 @@ impl At<'_> {
     }
 
     /// Refuses a range that cannot change now, or is not what the operator looked at.
-    fn check_ready(&self, generation: Option<u64>) -> Result<(), OrderError> {
-        check_view(self.picture)?;
+    fn check_ready(&self, generation: Option<u64>) -> Result<(), AdminError> {
+        check_view(self.cluster_state)?;
         let (id, now) = (self.id, self.range.generation);
         if let Some(then) = generation.filter(|then| *then != now) {
             let why = format!("range {id} has generation {now} by now, not {then}");
             return Err(conflict(why).hint(format!("look at it again: `flotilla range show {id}`")));
         }
-        let mut running = self.picture.running.iter();
+        let mut running = self.cluster_state.running.iter();
         if let Some(other) = running.find(|other| other.planned.involves(GroupId(id))) {
             let why = format!(
                 "operation {} ({}) is under way in range {id}",
@@ -186,14 +190,18 @@ impl At<'_> {
         let (down, voters) = (self.down(), self.range.voters());
         let there = voters
             .clone()
-            .filter(|home| answers(self.picture, self.range, *home));
+            .filter(|home| answers(self.cluster_state, self.range, *home));
         match is_majority(there.count(), voters.count()) {
             true => Ok(()),
-            false => Err(OrderError::new(
+            false => Err(AdminError::new(
                 ErrorKind::NotHealthy,
                 format!("range {id} has no majority, and cannot change{}", aside(&down)),
             )
-            .hint(lost::advice_or(self.picture, &[id], "start those nodes again"))),
+            .hint(lost::advice_or(
+                self.cluster_state,
+                &[id],
+                "start those nodes again",
+            ))),
         }
     }
 
@@ -202,15 +210,15 @@ impl At<'_> {
             .range
             .homes
             .iter()
-            .filter(|home| !answers(self.picture, self.range, **home));
-        let why = |home: &u64| match is_up(self.picture, *home) {
+            .filter(|home| !answers(self.cluster_state, self.range, **home));
+        let why = |home: &u64| match is_up(self.cluster_state, *home) {
             true => format!("the replica on node {home} is barred"),
             false => format!("node {home} is down"),
         };
         down.map(why).collect()
     }
 
-    fn check_home(&self, node: u64) -> Result<(), OrderError> {
+    fn check_home(&self, node: u64) -> Result<(), AdminError> {
         if self.range.homes.contains(&node) {
             return Ok(());
         }
@@ -219,9 +227,9 @@ impl At<'_> {
     }
 
     /// The node that a replica goes to: the one that is named, if it can have it, or the best one.
-    fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, OrderError> {
+    fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, AdminError> {
         let id = named.map_or_else(|| self.best(leaving), Ok)?;
-        let node = known(self.picture, id)?;
+        let node = known(self.cluster_state, id)?;
         if let Some(why) = self.unfit_to_host(id, node) {
             return Err(conflict(why).hint("without a node, the best one is chosen"));
         }
@@ -229,26 +237,27 @@ impl At<'_> {
     }
 
     /// Refuses to bring replicas nearer to each other than they are, or have to be: the scheduler would take that back.
-    fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), OrderError> {
-        let (picture, crowd) = (self.picture, self.crowding(node, leaving));
-        let old = leaving.and_then(|from| picture.nodes.get(&from));
+    fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), AdminError> {
+        let (cluster_state, crowd) = (self.cluster_state, self.crowding(node, leaving));
+        let old = leaving.and_then(|from| cluster_state.nodes.get(&from));
         if old.is_some_and(|old| crowd <= self.crowding(old, leaving)) {
             return Ok(());
         }
         let can_have = |(other, node): &(&u64, &Node)| match Some(**other) == leaving {
             true => {
-                obstacle(&picture.settings, **other, node).is_none() && !self.range.barred.contains(other)
+                obstacle(&cluster_state.settings, **other, node).is_none()
+                    && !self.range.barred.contains(other)
             }
             false => self.unfit_to_host(**other, node).is_none(),
         };
-        let others = picture.nodes.iter().filter(can_have);
+        let others = cluster_state.nodes.iter().filter(can_have);
         let best = others
             .map(|(other, node)| (self.crowding(node, leaving), *other))
             .min();
         let Some((least, other)) = best.filter(|(least, _)| *least < crowd) else {
             return Ok(());
         };
-        let mut labels = picture.settings.spread.iter().zip(least.iter().zip(&crowd));
+        let mut labels = cluster_state.settings.spread.iter().zip(least.iter().zip(&crowd));
         let (label, _) = labels
             .find(|(_, (least, crowd))| least < crowd)
             .expect("one is less");
@@ -271,19 +280,19 @@ impl At<'_> {
             node.is_full()
                 .then(|| format!("the disk of node {id} is nearly full"))
         };
-        obstacle(&self.picture.settings, id, node)
+        obstacle(&self.cluster_state.settings, id, node)
             .or_else(draining)
             .or_else(full)
     }
 
     /// Whoever keeps the replicas apart best, and then has the fewest.
-    fn best(&self, leaving: Option<u64>) -> Result<u64, OrderError> {
-        let nodes = self.picture.nodes.iter();
+    fn best(&self, leaving: Option<u64>) -> Result<u64, AdminError> {
+        let nodes = self.cluster_state.nodes.iter();
         let able = nodes
             .clone()
             .filter(|(id, node)| self.unfit_to_host(**id, node).is_none());
         let best = able.min_by_key(|(id, node)| {
-            let ranges = self.picture.ranges.values();
+            let ranges = self.cluster_state.ranges.values();
             let replicas = ranges.filter(|range| range.homes.contains(id)).count();
             (
                 !node.unfit.is_empty(),
@@ -310,7 +319,9 @@ impl At<'_> {
     /// With how many of the replicas that stay the node shares each label that should differ.
     fn crowding(&self, node: &Node, leaving: Option<u64>) -> Vec<usize> {
         let homes = self.range.homes.iter().filter(|home| Some(**home) != leaving);
-        let homes: Vec<&Node> = homes.filter_map(|home| self.picture.nodes.get(home)).collect();
+        let homes: Vec<&Node> = homes
+            .filter_map(|home| self.cluster_state.nodes.get(home))
+            .collect();
         let shared = |label: &String| {
             let value = node.labels.get(label);
             homes
@@ -318,16 +329,16 @@ impl At<'_> {
                 .filter(|home| value.is_some() && home.labels.get(label) == value)
                 .count()
         };
-        self.picture.settings.spread.iter().map(shared).collect()
+        self.cluster_state.settings.spread.iter().map(shared).collect()
     }
 
     /// The replica's node that leads the fewest ranges, but for the one that leads this one.
-    fn heir(&self) -> Result<u64, OrderError> {
+    fn successor(&self) -> Result<u64, AdminError> {
         let homes = self.range.homes.iter().copied();
         let others: Vec<u64> = homes.filter(|home| self.range.leader != Some(*home)).collect();
         let able = others.iter().filter(|home| self.unfit_to_lead(**home).is_none());
         let leads = |home: u64| {
-            let ranges = self.picture.ranges.values();
+            let ranges = self.cluster_state.ranges.values();
             ranges.filter(|range| range.leader == Some(home)).count()
         };
         able.copied()
@@ -342,9 +353,9 @@ impl At<'_> {
     }
 
     fn unfit_to_lead(&self, id: u64) -> Option<String> {
-        let node = self.picture.nodes.get(&id)?;
+        let node = self.cluster_state.nodes.get(&id)?;
         match node.state {
-            _ if !is_up(self.picture, id) => Some(format!("node {id} is down")),
+            _ if !is_up(self.cluster_state, id) => Some(format!("node {id} is down")),
             _ if self.range.learners.contains(&id) => Some(format!("the replica on node {id} does not vote")),
             _ if self.range.barred.contains(&id) => Some(format!("the replica on node {id} is barred")),
             NodeState::Joined if node.unfit.is_empty() => None,

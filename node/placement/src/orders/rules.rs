@@ -1,7 +1,7 @@
 //! Orders about how replicas are placed.
 
-use super::{Decision, ErrorKind, OrderError, after, check_room, conflict};
-use crate::picture::{Node, Picture};
+use super::{AdminError, Decision, ErrorKind, after, check_room, conflict};
+use crate::cluster_state::{ClusterState, Node};
 use crate::words::named;
 use flotilla_meta::limits::{LABELS_MAX, SPREAD_MAX};
 use flotilla_meta::{Command, Settings};
@@ -22,8 +22,8 @@ pub struct Rules {
     pub ranges: Option<u32>,
 }
 
-pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, OrderError> {
-    let (now, rules) = (&picture.settings, rules.clone());
+pub(super) fn weigh(cluster_state: &ClusterState, rules: &Rules) -> Result<Decision, AdminError> {
+    let (now, rules) = (&cluster_state.settings, rules.clone());
     let settings = Settings {
         replicas: rules.replicas.unwrap_or(now.replicas),
         spread: rules.spread.unwrap_or_else(|| now.spread.clone()),
@@ -38,7 +38,7 @@ pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, OrderE
     // The rule that a cluster begins with holds as soon as there are such labels.
     let known = [&now.spread[..], &Settings::default().spread].concat();
     let mut new = settings.spread.iter().filter(|label| !known.contains(label));
-    new.try_for_each(|label| check_spread(picture, label))?;
+    new.try_for_each(|label| check_spread(cluster_state, label))?;
     let moves = (settings.replicas, &settings.require) != (now.replicas, &now.require);
     let says = match settings.replicas {
         same if same == now.replicas => settings.to_string(),
@@ -50,12 +50,12 @@ pub(super) fn weigh(picture: &Picture, rules: &Rules) -> Result<Decision, OrderE
     };
     let command = Command::Configure(settings);
     if moves {
-        check_room(picture, &after(picture, &command))?;
+        check_room(cluster_state, &after(cluster_state, &command))?;
     }
     Ok(Decision::send(command, says))
 }
 
-fn check_numbers(settings: &Settings) -> Result<(), OrderError> {
+fn check_numbers(settings: &Settings) -> Result<(), AdminError> {
     let why = if settings.replicas.is_multiple_of(2) || settings.replicas > 7 {
         "a range has 1, 3, 5 or 7 replicas: an even number tolerates no more failures than the odd number below it".to_owned()
     } else if settings.spread.len() > SPREAD_MAX {
@@ -65,12 +65,12 @@ fn check_numbers(settings: &Settings) -> Result<(), OrderError> {
     } else {
         return Ok(());
     };
-    Err(OrderError::new(ErrorKind::Usage, why))
+    Err(AdminError::new(ErrorKind::Usage, why))
 }
 
 /// Refuses a label that keeps nothing apart.
-fn check_spread(picture: &Picture, label: &str) -> Result<(), OrderError> {
-    let serving = picture.nodes.iter().filter(|(_, node)| node.state.serves());
+fn check_spread(cluster_state: &ClusterState, label: &str) -> Result<(), AdminError> {
+    let serving = cluster_state.nodes.iter().filter(|(_, node)| node.state.serves());
     let value = |node: &Node| node.labels.get(label).cloned();
     let without: Vec<u64> = serving
         .clone()

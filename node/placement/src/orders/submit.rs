@@ -2,8 +2,8 @@
 //! If another order came first, it is checked again. The command line, the node and the simulator share this.
 
 use super::conditions::condition_for;
-use super::{BY_HAND, Decision, ErrorKind, Order, OrderError, refusal, weigh};
-use crate::picture::Picture;
+use super::{AdminError, AdminRequest, BY_HAND, Decision, ErrorKind, refusal, weigh};
+use crate::cluster_state::ClusterState;
 use flotilla_meta::{Answer, Command, Ending, Failed, NodeState, Refused};
 use multiraft::NodeId;
 
@@ -14,10 +14,10 @@ const ATTEMPTS_MAX: usize = 200;
 /// The connection to the meta group.
 pub trait Channel {
     /// A refused order, or a failed request.
-    type Error: From<OrderError>;
+    type Error: From<AdminError>;
 
     /// Returns the current picture.
-    fn picture(&self) -> impl Future<Output = Result<Picture, Self::Error>>;
+    fn cluster_state(&self) -> impl Future<Output = Result<ClusterState, Self::Error>>;
 
     /// Returns the meta group's answer, or `None` if the command was not sent because a node is too old for it.
     fn send(&self, command: &Command) -> impl Future<Output = Result<Option<Answer>, Self::Error>>;
@@ -41,19 +41,19 @@ pub struct Submitted {
 ///
 /// # Errors
 /// Fails if the order is refused in the latest picture, or if a request fails.
-pub async fn submit<C: Channel>(channel: &C, order: &Order) -> Result<Submitted, C::Error> {
+pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Submitted, C::Error> {
     let mut conflict = String::new();
     for _ in 0..ATTEMPTS_MAX {
-        let picture = channel.picture().await?;
-        let decision = match weigh(&picture, order) {
+        let cluster_state = channel.cluster_state().await?;
+        let decision = match weigh(&cluster_state, order) {
             Ok(decision) => decision,
             Err(why) => {
-                channel.record(&refusal(&picture, order, &why)).await;
+                channel.record(&refusal(&cluster_state, order, &why)).await;
                 return Err(why.into());
             }
         };
         let answer = match &decision.command {
-            Some(command) => send_checked(channel, &picture, command).await?,
+            Some(command) => send_checked(channel, &cluster_state, command).await?,
             None => Answer::Done,
         };
         match answer {
@@ -67,23 +67,23 @@ pub async fn submit<C: Channel>(channel: &C, order: &Order) -> Result<Submitted,
         }
     }
     let why = format!("the order conflicted with other changes {ATTEMPTS_MAX} times; last: {conflict}");
-    let failure = OrderError::new(ErrorKind::TimedOut, why).hint("nothing was changed; give the order again");
+    let failure = AdminError::new(ErrorKind::TimedOut, why).hint("nothing was changed; give the order again");
     Err(failure.into())
 }
 
 /// Sends `command` with its condition, or without it while some node has an older version.
 async fn send_checked<C: Channel>(
     channel: &C,
-    picture: &Picture,
+    cluster_state: &ClusterState,
     command: &Command,
 ) -> Result<Answer, C::Error> {
-    let conditional = command.only_if(condition_for(picture, command));
+    let conditional = command.only_if(condition_for(cluster_state, command));
     let answer = match (channel.send(&conditional).await?, command) {
         (Some(answer), _) => Some(answer),
         (None, Command::Stay { node }) => stay_in_steps(channel, *node).await?,
         (None, _) => channel.send(command).await?,
     };
-    answer.ok_or_else(|| OrderError::new(ErrorKind::Failed, Failed::Outdated.to_string()).into())
+    answer.ok_or_else(|| AdminError::new(ErrorKind::Failed, Failed::Outdated.to_string()).into())
 }
 
 /// Does what `Command::Stay` does, with commands that older nodes know.
@@ -97,7 +97,7 @@ async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<A
     if answer != Some(Answer::Done) {
         return Ok(answer);
     }
-    for operation in channel.picture().await?.running {
+    for operation in channel.cluster_state().await?.running {
         if operation.planned.takes_replica_off(node) {
             let cancel = Command::End {
                 id: operation.id,
@@ -115,12 +115,12 @@ async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<A
 ///
 /// # Errors
 /// Fails with the matching exit code if the meta group refused the order.
-pub fn operation_of(answer: Answer) -> Result<Option<u64>, OrderError> {
+pub fn operation_of(answer: Answer) -> Result<Option<u64>, AdminError> {
     match answer {
         Answer::Begun(id) => Ok(Some(id)),
         Answer::Done => Ok(None),
-        Answer::Refused(refused) => Err(OrderError::new(kind_of(&refused), refused.to_string())),
-        _ => Err(OrderError::new(
+        Answer::Refused(refused) => Err(AdminError::new(kind_of(&refused), refused.to_string())),
+        _ => Err(AdminError::new(
             ErrorKind::Failed,
             Failed::NotUnderstood.to_string(),
         )),

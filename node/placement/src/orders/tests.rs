@@ -5,43 +5,43 @@ use crate::testing::{cluster, put_down};
 use flotilla_meta::{Operation, OperationKind, OperationState, Planned};
 use multiraft::NodeId;
 
-fn set(picture: &mut Picture, node: u64, state: NodeState) {
-    picture.nodes.get_mut(&node).unwrap().state = state;
+fn set(cluster_state: &mut ClusterState, node: u64, state: NodeState) {
+    cluster_state.nodes.get_mut(&node).unwrap().state = state;
 }
 
-fn place(picture: &mut Picture, range: u64, homes: &[u64]) {
-    picture.ranges.get_mut(&range).unwrap().homes = homes.to_vec();
+fn place(cluster_state: &mut ClusterState, range: u64, homes: &[u64]) {
+    cluster_state.ranges.get_mut(&range).unwrap().homes = homes.to_vec();
 }
 
-fn wish(picture: &Picture, node: u64, wish: Wish) -> Result<Decision, OrderError> {
-    weigh(picture, &Order::Node { node, wish })
+fn action(cluster_state: &ClusterState, node: u64, action: NodeAction) -> Result<Decision, AdminError> {
+    weigh(cluster_state, &AdminRequest::Node { node, action })
 }
 
-fn change(picture: &Picture, change: Change) -> Result<Decision, OrderError> {
-    let order = Order::Range {
+fn change(cluster_state: &ClusterState, change: Change) -> Result<Decision, AdminError> {
+    let order = AdminRequest::Range {
         range: 2,
         generation: None,
         change,
     };
-    weigh(picture, &order)
+    weigh(cluster_state, &order)
 }
 
-fn rules(picture: &Picture, rules: Rules) -> Result<Decision, OrderError> {
-    weigh(picture, &Order::Rules(rules))
+fn rules(cluster_state: &ClusterState, rules: Rules) -> Result<Decision, AdminError> {
+    weigh(cluster_state, &AdminRequest::Rules(rules))
 }
 
 /// Why an order is refused, with its code.
-fn refused(outcome: Result<Decision, OrderError>) -> (ErrorKind, String) {
+fn refused(outcome: Result<Decision, AdminError>) -> (ErrorKind, String) {
     let failure = outcome.expect_err("it is refused");
     (failure.kind, failure.message)
 }
 
-fn why(outcome: Result<Decision, OrderError>) -> String {
+fn why(outcome: Result<Decision, AdminError>) -> String {
     refused(outcome).1
 }
 
 /// The state that a node comes to; None: nothing is sent.
-fn becomes(outcome: Result<Decision, OrderError>) -> Option<NodeState> {
+fn becomes(outcome: Result<Decision, AdminError>) -> Option<NodeState> {
     outcome
         .expect("it is not refused")
         .command
@@ -52,7 +52,7 @@ fn becomes(outcome: Result<Decision, OrderError>) -> Option<NodeState> {
         })
 }
 
-fn planned(outcome: Result<Decision, OrderError>) -> (OperationKind, u64) {
+fn planned(outcome: Result<Decision, AdminError>) -> (OperationKind, u64) {
     match outcome.expect("it is not refused").command {
         Some(Command::Begin(planned)) => (planned.kind, planned.node.0),
         other => panic!("{other:?}"),
@@ -61,24 +61,27 @@ fn planned(outcome: Result<Decision, OrderError>) -> (OperationKind, u64) {
 
 #[test]
 fn nodes_that_are_unknown_or_have_left_get_no_orders() {
-    let mut picture = cluster(4, 3);
-    set(&mut picture, 4, NodeState::Left);
+    let mut cluster_state = cluster(4, 3);
+    set(&mut cluster_state, 4, NodeState::Left);
     for order in [
-        Wish::Drain,
-        Wish::Undrain,
-        Wish::Decommission,
-        Wish::Stay,
-        Wish::Replace,
+        NodeAction::Drain,
+        NodeAction::Undrain,
+        NodeAction::Decommission,
+        NodeAction::Stay,
+        NodeAction::Replace,
     ] {
         assert_eq!(
-            refused(wish(&picture, 9, order)),
+            refused(action(&cluster_state, 9, order)),
             (ErrorKind::NotFound, "there is no node 9".to_owned())
         );
-        if matches!(order, Wish::Decommission | Wish::Replace) {
-            assert_eq!(wish(&picture, 4, order).expect("it is done").command, None);
+        if matches!(order, NodeAction::Decommission | NodeAction::Replace) {
+            assert_eq!(
+                action(&cluster_state, 4, order).expect("it is done").command,
+                None
+            );
             continue;
         }
-        let (code, why) = refused(wish(&picture, 4, order));
+        let (code, why) = refused(action(&cluster_state, 4, order));
         assert!(
             code == ErrorKind::Conflict && why.contains("has left the cluster for good"),
             "{why}"
@@ -86,43 +89,49 @@ fn nodes_that_are_unknown_or_have_left_get_no_orders() {
     }
     let labels = BTreeMap::from([("zone".to_owned(), None)]);
     assert_eq!(
-        refused(weigh(&picture, &Order::Label { node: 9, labels })).0,
+        refused(weigh(&cluster_state, &AdminRequest::Label { node: 9, labels })).0,
         ErrorKind::NotFound
     );
 }
 
 #[test]
 fn a_node_drains_and_leads_again() {
-    let mut picture = cluster(3, 3);
-    assert_eq!(becomes(wish(&picture, 2, Wish::Drain)), Some(NodeState::Draining));
-    assert_eq!(becomes(wish(&picture, 2, Wish::Undrain)), None);
-    set(&mut picture, 2, NodeState::Draining);
+    let mut cluster_state = cluster(3, 3);
     assert_eq!(
-        becomes(wish(&picture, 2, Wish::Drain)),
+        becomes(action(&cluster_state, 2, NodeAction::Drain)),
+        Some(NodeState::Draining)
+    );
+    assert_eq!(becomes(action(&cluster_state, 2, NodeAction::Undrain)), None);
+    set(&mut cluster_state, 2, NodeState::Draining);
+    assert_eq!(
+        becomes(action(&cluster_state, 2, NodeAction::Drain)),
         None,
         "to say it twice does no harm"
     );
-    assert_eq!(becomes(wish(&picture, 2, Wish::Undrain)), Some(NodeState::Joined));
+    assert_eq!(
+        becomes(action(&cluster_state, 2, NodeAction::Undrain)),
+        Some(NodeState::Joined)
+    );
 }
 
 #[test]
 fn a_drain_that_would_stop_ranges_names_them_and_who_is_missing() {
-    let mut picture = cluster(5, 3);
-    picture.ranges.retain(|id, _| *id > 1);
-    put_down(&mut picture, 4);
-    place(&mut picture, 2, &[1, 4, 5]);
-    (3..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
+    let mut cluster_state = cluster(5, 3);
+    cluster_state.ranges.retain(|id, _| *id > 1);
+    put_down(&mut cluster_state, 4);
+    place(&mut cluster_state, 2, &[1, 4, 5]);
+    (3..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
     assert_eq!(
-        refused(wish(&picture, 5, Wish::Drain)),
+        refused(action(&cluster_state, 5, NodeAction::Drain)),
         (
             ErrorKind::Conflict,
             "range 2 would have no majority without node 5 (node 4 is down)".to_owned()
         )
     );
-    assert!(wish(&picture, 3, Wish::Drain).is_ok());
+    assert!(action(&cluster_state, 3, NodeAction::Drain).is_ok());
     let two = cluster(2, 2);
     assert_eq!(
-        refused(wish(&two, 1, Wish::Drain)),
+        refused(action(&two, 1, NodeAction::Drain)),
         (
             ErrorKind::Conflict,
             "ranges 1 (the meta group), 2, 3, 4, 5 would have no majority without node 1".to_owned()
@@ -132,33 +141,42 @@ fn a_drain_that_would_stop_ranges_names_them_and_who_is_missing() {
 
 #[test]
 fn a_second_drain_waits_until_the_first_node_is_back() {
-    let mut picture = cluster(3, 3);
-    set(&mut picture, 1, NodeState::Draining);
-    let why = why(wish(&picture, 2, Wish::Drain));
+    let mut cluster_state = cluster(3, 3);
+    set(&mut cluster_state, 1, NodeState::Draining);
+    let why = why(action(&cluster_state, 2, NodeAction::Drain));
     assert!(why.ends_with("without node 2 (node 1 is draining)"), "{why}");
 }
 
 #[test]
 fn only_members_drain() {
-    let mut picture = cluster(4, 3);
-    set(&mut picture, 4, NodeState::Expected);
-    assert!(why(wish(&picture, 4, Wish::Drain)).contains("has not joined yet"));
-    set(&mut picture, 4, NodeState::Leaving);
-    assert_eq!(why(wish(&picture, 4, Wish::Drain)), "node 4 is leaving");
-    assert_eq!(why(wish(&picture, 4, Wish::Undrain)), "node 4 is leaving");
+    let mut cluster_state = cluster(4, 3);
+    set(&mut cluster_state, 4, NodeState::Expected);
+    assert!(why(action(&cluster_state, 4, NodeAction::Drain)).contains("has not joined yet"));
+    set(&mut cluster_state, 4, NodeState::Leaving);
+    assert_eq!(
+        why(action(&cluster_state, 4, NodeAction::Drain)),
+        "node 4 is leaving"
+    );
+    assert_eq!(
+        why(action(&cluster_state, 4, NodeAction::Undrain)),
+        "node 4 is leaving"
+    );
 }
 
 #[test]
 fn a_node_leaves_when_others_can_have_its_replicas() {
-    let mut picture = cluster(4, 3);
+    let mut cluster_state = cluster(4, 3);
     assert_eq!(
-        becomes(wish(&picture, 3, Wish::Decommission)),
+        becomes(action(&cluster_state, 3, NodeAction::Decommission)),
         Some(NodeState::Leaving)
     );
-    assert_eq!(becomes(wish(&picture, 3, Wish::Stay)), None);
-    set(&mut picture, 3, NodeState::Leaving);
-    assert_eq!(becomes(wish(&picture, 3, Wish::Decommission)), None);
-    assert_eq!(becomes(wish(&picture, 3, Wish::Stay)), Some(NodeState::Joined));
+    assert_eq!(becomes(action(&cluster_state, 3, NodeAction::Stay)), None);
+    set(&mut cluster_state, 3, NodeState::Leaving);
+    assert_eq!(becomes(action(&cluster_state, 3, NodeAction::Decommission)), None);
+    assert_eq!(
+        becomes(action(&cluster_state, 3, NodeAction::Stay)),
+        Some(NodeState::Joined)
+    );
     let lone = cluster(2, 1);
     let mut lone = after(
         &lone,
@@ -168,30 +186,30 @@ fn a_node_leaves_when_others_can_have_its_replicas() {
         }),
     );
     assert!(
-        wish(&lone, 1, Wish::Decommission).is_ok(),
+        action(&lone, 1, NodeAction::Decommission).is_ok(),
         "the only replica can be moved"
     );
     put_down(&mut lone, 1);
-    assert!(why(wish(&lone, 1, Wish::Replace)).contains("would have no majority without node 1"));
+    assert!(why(action(&lone, 1, NodeAction::Replace)).contains("would have no majority without node 1"));
 }
 
 #[test]
 fn a_decommission_that_leaves_too_few_nodes_is_refused() {
-    let picture = cluster(3, 3);
+    let cluster_state = cluster(3, 3);
     assert_eq!(
-        refused(wish(&picture, 3, Wish::Decommission)),
+        refused(action(&cluster_state, 3, NodeAction::Decommission)),
         (
             ErrorKind::Conflict,
             "2 nodes would be left for 3 replicas".to_owned()
         )
     );
-    let mut picture = cluster(5, 3);
-    (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
-    put_down(&mut picture, 4);
-    picture.settings.require = BTreeMap::from([("zone".to_owned(), "z1".to_owned())]);
+    let mut cluster_state = cluster(5, 3);
+    (1..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
+    put_down(&mut cluster_state, 4);
+    cluster_state.settings.require = BTreeMap::from([("zone".to_owned(), "z1".to_owned())]);
     (1..=3).for_each(|node| {
         drop(
-            picture
+            cluster_state
                 .nodes
                 .get_mut(&node)
                 .unwrap()
@@ -199,7 +217,7 @@ fn a_decommission_that_leaves_too_few_nodes_is_refused() {
                 .insert("zone".to_owned(), "z1".to_owned()),
         )
     });
-    let why = why(wish(&picture, 3, Wish::Decommission));
+    let why = why(action(&cluster_state, 3, NodeAction::Decommission));
     assert!(
         why.ends_with("(node 4 is down, node 5 has no label zone=z1)"),
         "{why}"
@@ -208,55 +226,64 @@ fn a_decommission_that_leaves_too_few_nodes_is_refused() {
 
 #[test]
 fn only_a_node_that_is_down_is_replaced() {
-    let mut picture = cluster(4, 3);
+    let mut cluster_state = cluster(4, 3);
     assert_eq!(
-        why(wish(&picture, 3, Wish::Replace)),
+        why(action(&cluster_state, 3, NodeAction::Replace)),
         "node 3 was heard a moment ago: only one that is down is replaced"
     );
-    put_down(&mut picture, 3);
+    put_down(&mut cluster_state, 3);
     assert_eq!(
-        becomes(wish(&picture, 3, Wish::Replace)),
+        becomes(action(&cluster_state, 3, NodeAction::Replace)),
         Some(NodeState::Leaving)
     );
-    let mut picture = cluster(3, 3);
-    put_down(&mut picture, 3);
+    let mut cluster_state = cluster(3, 3);
+    put_down(&mut cluster_state, 3);
     assert!(
-        why(wish(&picture, 3, Wish::Replace)).contains("2 nodes would be left"),
+        why(action(&cluster_state, 3, NodeAction::Replace)).contains("2 nodes would be left"),
         "a new node comes first"
     );
 }
 
 #[test]
 fn who_hears_few_nodes_moves_nothing() {
-    let mut picture = cluster(4, 3);
-    picture.hold = "only 1 of 4 nodes were heard".to_owned();
+    let mut cluster_state = cluster(4, 3);
+    cluster_state.hold = "only 1 of 4 nodes were heard".to_owned();
     let expected = (
         ErrorKind::NotHealthy,
         "nothing is moved now: only 1 of 4 nodes were heard".to_owned(),
     );
-    assert_eq!(refused(wish(&picture, 1, Wish::Drain)), expected);
-    assert_eq!(refused(wish(&picture, 1, Wish::Decommission)), expected);
-    assert_eq!(refused(change(&picture, Change::Add { to: None })), expected);
+    assert_eq!(refused(action(&cluster_state, 1, NodeAction::Drain)), expected);
+    assert_eq!(
+        refused(action(&cluster_state, 1, NodeAction::Decommission)),
+        expected
+    );
+    assert_eq!(
+        refused(change(&cluster_state, Change::Add { to: None })),
+        expected
+    );
 }
 
 #[test]
 fn a_range_that_changes_or_has_changed_is_left_alone() {
-    let mut picture = cluster(4, 3);
-    let order = |range, generation| Order::Range {
+    let mut cluster_state = cluster(4, 3);
+    let order = |range, generation| AdminRequest::Range {
         range,
         generation: Some(generation),
         change: Change::Lead { to: None },
     };
-    assert!(weigh(&picture, &order(2, 3)).is_ok());
-    assert_eq!(refused(weigh(&picture, &order(9, 3))).0, ErrorKind::NotFound);
+    assert!(weigh(&cluster_state, &order(2, 3)).is_ok());
     assert_eq!(
-        refused(weigh(&picture, &order(2, 2))),
+        refused(weigh(&cluster_state, &order(9, 3))).0,
+        ErrorKind::NotFound
+    );
+    assert_eq!(
+        refused(weigh(&cluster_state, &order(2, 2))),
         (
             ErrorKind::Conflict,
             "range 2 has generation 3 by now, not 2".to_owned()
         )
     );
-    picture.running.push(Operation {
+    cluster_state.running.push(Operation {
         id: 8,
         planned: Planned {
             kind: OperationKind::RemoveReplica,
@@ -271,18 +298,18 @@ fn a_range_that_changes_or_has_changed_is_left_alone() {
         begun: 0,
         changed: 0,
     });
-    let why = why(weigh(&picture, &order(2, 3)));
+    let why = why(weigh(&cluster_state, &order(2, 3)));
     assert_eq!(why, "operation 8 (remove-replica) is under way in range 2");
 }
 
 #[test]
 fn a_range_without_a_majority_cannot_change() {
-    let mut picture = cluster(4, 3);
-    place(&mut picture, 2, &[1, 2, 3]);
-    put_down(&mut picture, 2);
-    put_down(&mut picture, 3);
+    let mut cluster_state = cluster(4, 3);
+    place(&mut cluster_state, 2, &[1, 2, 3]);
+    put_down(&mut cluster_state, 2);
+    put_down(&mut cluster_state, 3);
     assert_eq!(
-        refused(change(&picture, Change::Remove { from: 3 })),
+        refused(change(&cluster_state, Change::Remove { from: 3 })),
         (
             ErrorKind::NotHealthy,
             "range 2 has no majority, and cannot change (node 2 is down, node 3 is down)".to_owned()
@@ -292,28 +319,28 @@ fn a_range_without_a_majority_cannot_change() {
 
 #[test]
 fn a_replica_is_added_only_where_one_is_missing() {
-    let mut picture = cluster(4, 3);
+    let mut cluster_state = cluster(4, 3);
     assert_eq!(
-        why(change(&picture, Change::Add { to: None })),
+        why(change(&cluster_state, Change::Add { to: None })),
         "range 2 has all 3 replicas that it should have"
     );
-    place(&mut picture, 2, &[1, 2]);
+    place(&mut cluster_state, 2, &[1, 2]);
     assert_eq!(
-        planned(change(&picture, Change::Add { to: Some(3) })),
+        planned(change(&cluster_state, Change::Add { to: Some(3) })),
         (OperationKind::AddReplica, 3)
     );
-    place(&mut picture, 3, &[1, 2, 3]);
-    place(&mut picture, 4, &[1, 2, 3]);
-    place(&mut picture, 5, &[1, 2, 3]);
+    place(&mut cluster_state, 3, &[1, 2, 3]);
+    place(&mut cluster_state, 4, &[1, 2, 3]);
+    place(&mut cluster_state, 5, &[1, 2, 3]);
     assert_eq!(
-        planned(change(&picture, Change::Add { to: None })).1,
+        planned(change(&cluster_state, Change::Add { to: None })).1,
         4,
         "it has the fewest replicas"
     );
-    let zone = picture.nodes[&1].labels.clone();
-    picture.nodes.get_mut(&4).unwrap().labels = zone;
+    let zone = cluster_state.nodes[&1].labels.clone();
+    cluster_state.nodes.get_mut(&4).unwrap().labels = zone;
     assert_eq!(
-        planned(change(&picture, Change::Add { to: None })).1,
+        planned(change(&cluster_state, Change::Add { to: None })).1,
         3,
         "4 is in the zone of 1"
     );
@@ -321,11 +348,11 @@ fn a_replica_is_added_only_where_one_is_missing() {
 
 #[test]
 fn a_replica_goes_only_where_one_may_be() {
-    let mut picture = cluster(4, 3);
-    place(&mut picture, 2, &[1, 2, 3]);
-    let to = |picture: &Picture, to| {
+    let mut cluster_state = cluster(4, 3);
+    place(&mut cluster_state, 2, &[1, 2, 3]);
+    let to = |cluster_state: &ClusterState, to| {
         change(
-            picture,
+            cluster_state,
             Change::Move {
                 from: 1,
                 to: Some(to),
@@ -333,15 +360,18 @@ fn a_replica_goes_only_where_one_may_be() {
         )
     };
     let kind = OperationKind::MoveReplica { from: NodeId(1) };
-    assert_eq!(planned(to(&picture, 4)), (kind, 4));
+    assert_eq!(planned(to(&cluster_state, 4)), (kind, 4));
     assert_eq!(
-        planned(change(&picture, Change::Move { from: 1, to: None })),
+        planned(change(&cluster_state, Change::Move { from: 1, to: None })),
         (kind, 4)
     );
-    assert_eq!(why(to(&picture, 2)), "range 2 has a replica on node 2 already");
-    assert_eq!(refused(to(&picture, 9)).0, ErrorKind::NotFound);
     assert_eq!(
-        why(change(&picture, Change::Move { from: 4, to: None })),
+        why(to(&cluster_state, 2)),
+        "range 2 has a replica on node 2 already"
+    );
+    assert_eq!(refused(to(&cluster_state, 9)).0, ErrorKind::NotFound);
+    assert_eq!(
+        why(change(&cluster_state, Change::Move { from: 4, to: None })),
         "range 2 has no replica on node 4"
     );
     for (state, said) in [
@@ -349,103 +379,116 @@ fn a_replica_goes_only_where_one_may_be() {
         (NodeState::Leaving, "node 4 is leaving"),
         (NodeState::Expected, "node 4 has not joined yet"),
     ] {
-        set(&mut picture, 4, state);
-        assert_eq!(why(to(&picture, 4)), said);
+        set(&mut cluster_state, 4, state);
+        assert_eq!(why(to(&cluster_state, 4)), said);
     }
-    set(&mut picture, 4, NodeState::Joined);
-    put_down(&mut picture, 4);
-    assert_eq!(why(to(&picture, 4)), "node 4 is down");
+    set(&mut cluster_state, 4, NodeState::Joined);
+    put_down(&mut cluster_state, 4);
+    assert_eq!(why(to(&cluster_state, 4)), "node 4 is down");
     assert_eq!(
-        why(change(&picture, Change::Move { from: 1, to: None })),
+        why(change(&cluster_state, Change::Move { from: 1, to: None })),
         "no other node can have a replica of range 2 (node 4 is down)"
     );
 }
 
 #[test]
 fn a_replica_that_is_needed_is_not_removed() {
-    let mut picture = cluster(4, 3);
-    place(&mut picture, 2, &[1, 2, 3]);
-    let decision = change(&picture, Change::Remove { from: 3 }).unwrap();
+    let mut cluster_state = cluster(4, 3);
+    place(&mut cluster_state, 2, &[1, 2, 3]);
+    let decision = change(&cluster_state, Change::Remove { from: 3 }).unwrap();
     assert_eq!(
         decision.says,
         "range 2 loses its replica on node 3. It then has 2 of 3, and gets another one by itself"
     );
     assert_eq!(
-        why(change(&picture, Change::Remove { from: 4 })),
+        why(change(&cluster_state, Change::Remove { from: 4 })),
         "range 2 has no replica on node 4"
     );
-    put_down(&mut picture, 2);
+    put_down(&mut cluster_state, 2);
     assert_eq!(
-        why(change(&picture, Change::Remove { from: 3 })),
+        why(change(&cluster_state, Change::Remove { from: 3 })),
         "range 2 would have no majority without its replica on node 3 (node 2 is down)"
     );
-    assert!(change(&picture, Change::Remove { from: 2 }).is_ok());
+    assert!(change(&cluster_state, Change::Remove { from: 2 }).is_ok());
     let lone = cluster(1, 1);
     assert!(why(change(&lone, Change::Remove { from: 1 })).contains("would have no majority"));
 }
 
 #[test]
 fn only_a_healthy_replica_takes_over() {
-    let mut picture = cluster(4, 3);
-    place(&mut picture, 2, &[1, 2, 3]);
-    picture.ranges.get_mut(&2).unwrap().leader = Some(1);
-    let to = |picture: &Picture, to| change(picture, Change::Lead { to });
-    assert_eq!(planned(to(&picture, Some(3))), (OperationKind::TransferLeader, 3));
-    assert_eq!(to(&picture, Some(1)).unwrap().command, None, "it leads already");
-    assert_eq!(why(to(&picture, Some(4))), "range 2 has no replica on node 4");
-    set(&mut picture, 3, NodeState::Draining);
-    assert_eq!(why(to(&picture, Some(3))), "node 3 is draining");
-    assert_eq!(planned(to(&picture, None)).1, 2);
-    picture.nodes.get_mut(&2).unwrap().unfit = "its disk is slow".to_owned();
+    let mut cluster_state = cluster(4, 3);
+    place(&mut cluster_state, 2, &[1, 2, 3]);
+    cluster_state.ranges.get_mut(&2).unwrap().leader = Some(1);
+    let to = |cluster_state: &ClusterState, to| change(cluster_state, Change::Lead { to });
     assert_eq!(
-        why(to(&picture, None)),
+        planned(to(&cluster_state, Some(3))),
+        (OperationKind::TransferLeader, 3)
+    );
+    assert_eq!(
+        to(&cluster_state, Some(1)).unwrap().command,
+        None,
+        "it leads already"
+    );
+    assert_eq!(
+        why(to(&cluster_state, Some(4))),
+        "range 2 has no replica on node 4"
+    );
+    set(&mut cluster_state, 3, NodeState::Draining);
+    assert_eq!(why(to(&cluster_state, Some(3))), "node 3 is draining");
+    assert_eq!(planned(to(&cluster_state, None)).1, 2);
+    cluster_state.nodes.get_mut(&2).unwrap().unfit = "its disk is slow".to_owned();
+    assert_eq!(
+        why(to(&cluster_state, None)),
         "no other node can lead range 2 (node 2 should lead nothing: its disk is slow, node 3 is draining)"
     );
-    put_down(&mut picture, 3);
-    assert_eq!(why(to(&picture, Some(3))), "node 3 is down");
+    put_down(&mut cluster_state, 3);
+    assert_eq!(why(to(&cluster_state, Some(3))), "node 3 is down");
 }
 
 #[test]
 fn labels_change_unless_too_few_nodes_have_the_required_ones() {
-    let mut picture = cluster(3, 3);
-    let label = |picture: &Picture, name: &str, value: Option<&str>| {
+    let mut cluster_state = cluster(3, 3);
+    let label = |cluster_state: &ClusterState, name: &str, value: Option<&str>| {
         let labels = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
-        weigh(picture, &Order::Label { node: 2, labels })
+        weigh(cluster_state, &AdminRequest::Label { node: 2, labels })
     };
     assert_eq!(
-        label(&picture, "rack", Some("7")).unwrap().says,
+        label(&cluster_state, "rack", Some("7")).unwrap().says,
         "labels of node 2: rack=7"
     );
-    for node in picture.nodes.values_mut() {
+    for node in cluster_state.nodes.values_mut() {
         node.labels.insert("disk".to_owned(), "ssd".to_owned());
     }
-    picture.settings.require = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
+    cluster_state.settings.require = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
     assert!(
-        why(label(&picture, "disk", None))
+        why(label(&cluster_state, "disk", None))
             .ends_with("2 nodes would be left for 3 replicas (node 2 has no label disk=ssd)")
     );
-    put_down(&mut picture, 3);
-    assert!(label(&picture, "rack", Some("7")).is_ok(), "that moves nothing");
+    put_down(&mut cluster_state, 3);
+    assert!(
+        label(&cluster_state, "rack", Some("7")).is_ok(),
+        "that moves nothing"
+    );
     let many = (0..16).map(|name| (name.to_string(), Some("x".to_owned())));
-    let order = Order::Label {
+    let order = AdminRequest::Label {
         node: 2,
         labels: many.collect(),
     };
-    assert_eq!(why(weigh(&picture, &order)), "a node has at most 16 labels");
+    assert_eq!(why(weigh(&cluster_state, &order)), "a node has at most 16 labels");
 }
 
 #[test]
 fn rules_that_cannot_be_met_are_refused() {
-    let mut picture = cluster(3, 3);
+    let mut cluster_state = cluster(3, 3);
     let replicas = |count| Rules {
         replicas: Some(count),
         ..Rules::default()
     };
-    assert_eq!(refused(rules(&picture, replicas(4))).0, ErrorKind::Usage);
-    assert!(why(rules(&picture, replicas(5))).starts_with("3 nodes would be left for 5 replicas"));
-    assert!(rules(&picture, replicas(1)).is_ok());
+    assert_eq!(refused(rules(&cluster_state, replicas(4))).0, ErrorKind::Usage);
+    assert!(why(rules(&cluster_state, replicas(5))).starts_with("3 nodes would be left for 5 replicas"));
+    assert!(rules(&cluster_state, replicas(1)).is_ok());
     assert_eq!(
-        rules(&picture, replicas(3)).unwrap().command,
+        rules(&cluster_state, replicas(3)).unwrap().command,
         None,
         "it is so already"
     );
@@ -453,7 +496,7 @@ fn rules_that_cannot_be_met_are_refused() {
         spread: Some(labels.iter().map(|label| (*label).to_owned()).collect()),
         ..Rules::default()
     };
-    assert!(rules(&picture, spread(&[])).is_ok());
+    assert!(rules(&cluster_state, spread(&[])).is_ok());
     let mut bare = cluster(3, 3);
     bare.settings.spread.clear();
     bare.nodes.values_mut().for_each(|node| node.labels.clear());
@@ -462,53 +505,53 @@ fn rules_that_cannot_be_met_are_refused() {
         "it can be as it was in the beginning"
     );
     assert_eq!(
-        why(rules(&picture, spread(&["zone", "rack"]))),
+        why(rules(&cluster_state, spread(&["zone", "rack"]))),
         "no label rack on nodes 1, 2, 3: replicas cannot be kept apart by it"
     );
-    for node in picture.nodes.values_mut() {
+    for node in cluster_state.nodes.values_mut() {
         node.labels.insert("rack".to_owned(), "7".to_owned());
     }
-    assert!(why(rules(&picture, spread(&["rack"]))).starts_with("all nodes have the same rack"));
-    assert!(why(rules(&picture, spread(&["a", "b", "c", "d", "e"]))).contains("at most 4 labels"));
+    assert!(why(rules(&cluster_state, spread(&["rack"]))).starts_with("all nodes have the same rack"));
+    assert!(why(rules(&cluster_state, spread(&["a", "b", "c", "d", "e"]))).contains("at most 4 labels"));
     let require = Rules {
         require: Some(BTreeMap::from([("zone".to_owned(), "z1".to_owned())])),
         ..Rules::default()
     };
-    assert!(why(rules(&picture, require)).contains("1 node would be left"));
+    assert!(why(rules(&cluster_state, require)).contains("1 node would be left"));
 }
 
 #[test]
 fn balancing_pauses_in_any_case() {
-    let mut picture = cluster(3, 3);
-    put_down(&mut picture, 3);
+    let mut cluster_state = cluster(3, 3);
+    put_down(&mut cluster_state, 3);
     let pause = Rules {
         is_paused: Some(true),
         ..Rules::default()
     };
-    let decision = rules(&picture, pause).unwrap();
+    let decision = rules(&cluster_state, pause).unwrap();
     assert_eq!(decision.says, "3 replicas, spread by zone; balancing is paused");
-    let then = after(&picture, &decision.command.unwrap());
+    let then = after(&cluster_state, &decision.command.unwrap());
     assert!(then.settings.is_paused);
 }
 
 #[test]
 fn a_lost_node_without_replicas_is_taken_out_however_few_are_heard() {
-    let mut picture = cluster(4, 3);
-    (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
-    put_down(&mut picture, 4);
-    picture.hold = "only 1 of 4 nodes were heard".to_owned();
+    let mut cluster_state = cluster(4, 3);
+    (1..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
+    put_down(&mut cluster_state, 4);
+    cluster_state.hold = "only 1 of 4 nodes were heard".to_owned();
     assert_eq!(
-        becomes(wish(&picture, 4, Wish::Replace)),
+        becomes(action(&cluster_state, 4, NodeAction::Replace)),
         Some(NodeState::Leaving)
     );
 }
 
 #[test]
 fn a_decommission_that_the_scheduler_would_not_finish_is_refused() {
-    let mut picture = cluster(4, 3);
-    set(&mut picture, 4, NodeState::Draining);
-    (1..=5).for_each(|range| place(&mut picture, range, &[1, 2, 3]));
-    let why = why(wish(&picture, 3, Wish::Decommission));
+    let mut cluster_state = cluster(4, 3);
+    set(&mut cluster_state, 4, NodeState::Draining);
+    (1..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
+    let why = why(action(&cluster_state, 3, NodeAction::Decommission));
     assert!(
         why.contains("could not leave node 3") && why.contains("node 4 is drained"),
         "{why}"
@@ -517,11 +560,11 @@ fn a_decommission_that_the_scheduler_would_not_finish_is_refused() {
 
 #[test]
 fn learners_make_no_majority_for_a_drain() {
-    let mut picture = cluster(3, 3);
-    picture.ranges.get_mut(&2).unwrap().learners = vec![2, 3];
-    assert!(why(wish(&picture, 1, Wish::Drain)).starts_with("range 2 would have no majority"));
-    assert!(why(change(&picture, Change::Remove { from: 1 })).contains("no majority"));
-    let text = crate::redundancy::verdict(&picture).replicas_text();
+    let mut cluster_state = cluster(3, 3);
+    cluster_state.ranges.get_mut(&2).unwrap().learners = vec![2, 3];
+    assert!(why(action(&cluster_state, 1, NodeAction::Drain)).starts_with("range 2 would have no majority"));
+    assert!(why(change(&cluster_state, Change::Remove { from: 1 })).contains("no majority"));
+    let text = crate::redundancy::verdict(&cluster_state).replicas_text();
     assert_eq!(
         text,
         "3 ranges with 3 of 3 replicas, 1 with 1; node 1 must not stop"
@@ -530,41 +573,42 @@ fn learners_make_no_majority_for_a_drain() {
 
 #[test]
 fn no_replica_is_moved_beside_another_or_onto_a_full_disk() {
-    let mut picture = cluster(4, 3);
-    place(&mut picture, 2, &[1, 2, 3]);
-    let moved = |picture: &Picture, from| change(picture, Change::Move { from, to: Some(4) });
-    picture.nodes.get_mut(&4).unwrap().labels = picture.nodes[&3].labels.clone();
-    assert!(moved(&picture, 3).is_ok());
-    assert!(why(moved(&picture, 1)).starts_with("node 4 is in the same zone as another replica"));
-    picture.nodes.get_mut(&4).unwrap().unfit = "its disk is nearly full".to_owned();
-    assert_eq!(why(moved(&picture, 3)), "the disk of node 4 is nearly full");
+    let mut cluster_state = cluster(4, 3);
+    place(&mut cluster_state, 2, &[1, 2, 3]);
+    let moved =
+        |cluster_state: &ClusterState, from| change(cluster_state, Change::Move { from, to: Some(4) });
+    cluster_state.nodes.get_mut(&4).unwrap().labels = cluster_state.nodes[&3].labels.clone();
+    assert!(moved(&cluster_state, 3).is_ok());
+    assert!(why(moved(&cluster_state, 1)).starts_with("node 4 is in the same zone as another replica"));
+    cluster_state.nodes.get_mut(&4).unwrap().unfit = "its disk is nearly full".to_owned();
+    assert_eq!(why(moved(&cluster_state, 3)), "the disk of node 4 is nearly full");
 }
 
 #[test]
 fn taking_out_the_last_node_of_a_third_zone_warns() {
     let zoned = |zones: &str, homes: &[u64]| {
-        let mut picture = cluster(zones.len() as u64, 3);
-        for (node, zone) in picture.nodes.values_mut().zip(zones.chars()) {
+        let mut cluster_state = cluster(zones.len() as u64, 3);
+        for (node, zone) in cluster_state.nodes.values_mut().zip(zones.chars()) {
             node.labels.insert("zone".to_owned(), zone.to_string());
         }
-        for range in picture.ranges.values_mut() {
+        for range in cluster_state.ranges.values_mut() {
             (range.homes, range.leader) = (homes.to_vec(), Some(homes[0]));
         }
-        picture
+        cluster_state
     };
-    let says = |picture: &Picture, node, order| wish(picture, node, order).unwrap().says;
+    let says = |cluster_state: &ClusterState, node, order| action(cluster_state, node, order).unwrap().says;
     let warning = "Warning: afterwards, the loss of zone a would stop ranges 1 (the meta group), 2, 3, 4, 5.";
-    let mut picture = zoned("abca", &[1, 2, 3]);
-    let text = says(&picture, 3, Wish::Decommission);
+    let mut cluster_state = zoned("abca", &[1, 2, 3]);
+    let text = says(&cluster_state, 3, NodeAction::Decommission);
     assert!(text.contains(warning), "{text}");
-    assert!(!says(&picture, 1, Wish::Decommission).contains("Warning"));
-    put_down(&mut picture, 3);
-    assert!(says(&picture, 3, Wish::Replace).contains(warning));
+    assert!(!says(&cluster_state, 1, NodeAction::Decommission).contains("Warning"));
+    put_down(&mut cluster_state, 3);
+    assert!(says(&cluster_state, 3, NodeAction::Replace).contains(warning));
     // Two zones have no tolerance to give up.
-    assert!(!says(&zoned("aabb", &[1, 2, 3]), 1, Wish::Decommission).contains("Warning"));
+    assert!(!says(&zoned("aabb", &[1, 2, 3]), 1, NodeAction::Decommission).contains("Warning"));
     // The meta group shrinks from five voters to three, one in each zone.
     let mut five = zoned("abcab", &[1, 2, 3]);
     place(&mut five, 1, &[1, 2, 3, 4, 5]);
-    let text = says(&five, 4, Wish::Decommission);
+    let text = says(&five, 4, NodeAction::Decommission);
     assert!(!text.contains("Warning"), "{text}");
 }

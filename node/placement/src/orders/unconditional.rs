@@ -5,8 +5,8 @@
 //! and `undrain` sends the same command as `decommission --cancel`. The picture that the client last received
 //! resolves both.
 
-use super::{Change, Order, Rules, Wish};
-use crate::picture::Picture;
+use super::{AdminRequest, Change, NodeAction, Rules};
+use crate::cluster_state::ClusterState;
 use flotilla_meta::{Command, NodeState, OperationKind, Planned, Settings};
 use std::collections::BTreeSet;
 
@@ -18,33 +18,33 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    pub fn of(picture: &Picture) -> Baseline {
-        let nodes = picture.nodes.iter();
+    pub fn of(cluster_state: &ClusterState) -> Baseline {
+        let nodes = cluster_state.nodes.iter();
         let leaving = nodes.filter(|(_, node)| node.state == NodeState::Leaving);
         Baseline {
-            settings: picture.settings.clone(),
+            settings: cluster_state.settings.clone(),
             leaving: leaving.map(|(id, _)| *id).collect(),
         }
     }
 
     /// Returns the order that leads to `command` in this baseline, or `None` if no order does.
-    pub fn order_of(&self, command: &Command) -> Option<Order> {
+    pub fn order_of(&self, command: &Command) -> Option<AdminRequest> {
         Some(match command {
             Command::SetNode { node, state, .. } => {
-                let wish = match state {
-                    NodeState::Draining => Wish::Drain,
-                    NodeState::Leaving => Wish::Decommission,
-                    NodeState::Joined if self.leaving.contains(&node.0) => Wish::Stay,
-                    NodeState::Joined => Wish::Undrain,
+                let action = match state {
+                    NodeState::Draining => NodeAction::Drain,
+                    NodeState::Leaving => NodeAction::Decommission,
+                    NodeState::Joined if self.leaving.contains(&node.0) => NodeAction::Stay,
+                    NodeState::Joined => NodeAction::Undrain,
                     NodeState::Expected | NodeState::Left => return None,
                 };
-                Order::Node { node: node.0, wish }
+                AdminRequest::Node { node: node.0, action }
             }
-            Command::Label { node, labels } => Order::Label {
+            Command::Label { node, labels } => AdminRequest::Label {
                 node: node.0,
                 labels: labels.clone(),
             },
-            Command::Configure(settings) => Order::Rules(self.changes_to(settings)),
+            Command::Configure(settings) => AdminRequest::Rules(self.changes_to(settings)),
             Command::Begin(planned) => range_order(planned)?,
             _ => return None,
         })
@@ -66,7 +66,7 @@ impl Baseline {
 }
 
 /// Returns the order for exactly this operation. It keeps the chosen node, which the client reports to its user.
-fn range_order(planned: &Planned) -> Option<Order> {
+fn range_order(planned: &Planned) -> Option<AdminRequest> {
     let (node, to) = (planned.node.0, Some(planned.node.0));
     let change = match planned.kind {
         OperationKind::AddReplica => Change::Add { to },
@@ -74,7 +74,7 @@ fn range_order(planned: &Planned) -> Option<Order> {
         OperationKind::MoveReplica { from } => Change::Move { from: from.0, to },
         OperationKind::TransferLeader => Change::Lead { to },
         OperationKind::MergeRange { into } => {
-            return Some(Order::Range {
+            return Some(AdminRequest::Range {
                 range: into.0,
                 generation: None,
                 change: Change::MergeWith {
@@ -84,7 +84,7 @@ fn range_order(planned: &Planned) -> Option<Order> {
         }
         OperationKind::SplitRange => return None,
     };
-    Some(Order::Range {
+    Some(AdminRequest::Range {
         range: planned.group.0,
         generation: Some(planned.generation),
         change,

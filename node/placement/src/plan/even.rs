@@ -3,7 +3,7 @@
 
 use super::Plan;
 use super::repair::alternatives;
-use crate::board::{Board, Load, MOVES_MAX, Placed, Site, TRANSFERS_MAX};
+use crate::planning::{Load, MOVES_MAX, Placed, PlanningState, Site, TRANSFERS_MAX};
 use crate::score::{PARTS, Place, Weight, gain, is_ahead, is_worth_it};
 use crate::words;
 use flotilla_meta::OperationKind;
@@ -17,92 +17,96 @@ pub(crate) const MOVES_OF_A_RANGE_MAX: u32 = 3;
 type Best = Option<(i128, usize, usize)>;
 
 /// Moves replicas from nodes that have much to nodes that have little.
-pub(crate) fn replicas(board: &mut Board<'_>, plan: &mut Plan) {
+pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     let load = |node: &Site<'_>| node.replicas;
-    let average = board.average(|node| node.may_take, load);
-    let mut stuck = vec![false; board.ranges.len()];
+    let average = planning.average(|node| node.may_take, load);
+    let mut stuck = vec![false; planning.ranges.len()];
     // A node whose disk is full is the first that needs relief.
     let gives =
         |site: &Site<'_>| site.may_lead || (site.is_live && site.flaw.is_none() && site.node.is_full());
     let (mut held, mut done) = (
         None,
-        board.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>(),
+        planning.nodes.iter().map(|site| !gives(site)).collect::<Vec<_>>(),
     );
-    while board.moves < MOVES_MAX {
-        let takers = takers(board);
+    while planning.moves < MOVES_MAX {
+        let takers = takers(planning);
         let Some(least) = takers.iter().map(|takers| takers.least).reduce(Weight::least) else {
             break;
         };
-        let Some(from) = next(board, &done, (&least, &average), load) else {
+        let Some(from) = next(planning, &done, (&least, &average), load) else {
             break;
         };
-        let held = &held.get_or_insert_with(|| whole(board))[from];
-        let best = match board.nodes[from].can_send() {
-            true => best_move(board, from, held, &takers, (&least, &average), &mut stuck),
+        let held = &held.get_or_insert_with(|| whole(planning))[from];
+        let best = match planning.nodes[from].can_send() {
+            true => best_move(planning, from, held, &takers, (&least, &average), &mut stuck),
             false => None,
         };
         let Some((_, at, to)) = best else {
             done[from] = true;
             continue;
         };
-        let (inputs, reason) = describe(board, at, [from, to], ("replicas", load), &average);
-        let inputs = inputs + &alternatives(board, at, from, to);
-        let from = NodeId(board.nodes[from].id);
-        let step = board.planned(at, OperationKind::MoveReplica { from }, to);
-        plan.begin(board, step, inputs, reason);
+        let (inputs, reason) = describe(planning, at, [from, to], ("replicas", load), &average);
+        let inputs = inputs + &alternatives(planning, at, from, to);
+        let from = NodeId(planning.nodes[from].id);
+        let step = planning.planned(at, OperationKind::MoveReplica { from }, to);
+        plan.begin(planning, step, inputs, reason);
     }
     for (at, _) in stuck.iter().enumerate().filter(|(_, is_stuck)| **is_stuck) {
-        plan.block(board.ranges[at].id, restless(board.ranges[at].range.moves));
+        plan.block(planning.ranges[at].id, restless(planning.ranges[at].range.moves));
     }
 }
 
 /// Lets nodes that lead little lead more.
-pub(crate) fn leaders(board: &mut Board<'_>, plan: &mut Plan) {
+pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     let load = |node: &Site<'_>| node.leaders;
-    let average = board.average(|node| node.may_lead, load);
-    let nodes = 0..board.nodes.len();
-    let nodes: Vec<usize> = nodes.filter(|node| board.nodes[*node].may_lead).collect();
+    let average = planning.average(|node| node.may_lead, load);
+    let nodes = 0..planning.nodes.len();
+    let nodes: Vec<usize> = nodes.filter(|node| planning.nodes[*node].may_lead).collect();
     let (mut led, mut done) = (
         None,
-        board.nodes.iter().map(|site| !site.may_lead).collect::<Vec<_>>(),
+        planning
+            .nodes
+            .iter()
+            .map(|site| !site.may_lead)
+            .collect::<Vec<_>>(),
     );
-    while board.transfers < TRANSFERS_MAX {
-        let least = least(board, nodes.iter(), load);
-        let Some(from) = next(board, &done, (&least, &average), load) else {
+    while planning.transfers < TRANSFERS_MAX {
+        let least = least(planning, nodes.iter(), load);
+        let Some(from) = next(planning, &done, (&least, &average), load) else {
             break;
         };
-        let led = &led.get_or_insert_with(|| led_by(board))[from];
-        let Some((_, at, to)) = best_transfer(board, from, led, &average) else {
+        let led = &led.get_or_insert_with(|| led_by(planning))[from];
+        let Some((_, at, to)) = best_transfer(planning, from, led, &average) else {
             done[from] = true;
             continue;
         };
-        let (inputs, reason) = describe(board, at, [from, to], ("leaders", load), &average);
-        let inputs = inputs + &other_heirs(board, at, [from, to]);
-        let step = board.planned(at, OperationKind::TransferLeader, to);
-        plan.begin(board, step, inputs, reason);
+        let (inputs, reason) = describe(planning, at, [from, to], ("leaders", load), &average);
+        let inputs = inputs + &other_successors(planning, at, [from, to]);
+        let step = planning.planned(at, OperationKind::TransferLeader, to);
+        plan.begin(planning, step, inputs, reason);
     }
 }
 
 /// The node that has most of those that have clearly more than others, and could still give something away. Nodes that should lead nothing
 /// do so by themselves, and others lose what they have to repairs.
 fn next(
-    board: &Board<'_>,
+    planning: &PlanningState<'_>,
     done: &[bool],
     (least, average): (&Weight, &Weight),
     load: fn(&Site<'_>) -> Load,
 ) -> Option<usize> {
-    let nodes = (0..board.nodes.len()).filter(|node| !done[*node]);
-    let givers = nodes.filter(|node| is_ahead(&load(&board.nodes[*node]).weight, least, average));
-    givers.max_by_key(|node| (load(&board.nodes[*node]).weight.total(), Reverse(*node)))
+    let nodes = (0..planning.nodes.len()).filter(|node| !done[*node]);
+    let givers = nodes.filter(|node| is_ahead(&load(&planning.nodes[*node]).weight, least, average));
+    givers.max_by_key(|node| (load(&planning.nodes[*node]).weight.total(), Reverse(*node)))
 }
 
 /// The least that any of the nodes has, of each part. No node can take anything with a greater gain than one that had only this.
 fn least<'n>(
-    board: &Board<'_>,
+    planning: &PlanningState<'_>,
     nodes: impl Iterator<Item = &'n usize>,
     load: fn(&Site<'_>) -> Load,
 ) -> Weight {
-    let weights = nodes.map(|node| load(&board.nodes[*node]).weight);
+    let weights = nodes.map(|node| load(&planning.nodes[*node]).weight);
     weights.reduce(Weight::least).unwrap_or_default()
 }
 
@@ -114,27 +118,27 @@ struct Takers {
     least: Weight,
 }
 
-fn takers(board: &Board<'_>) -> Vec<Takers> {
+fn takers(planning: &PlanningState<'_>) -> Vec<Takers> {
     let open = |nodes: &[usize]| -> Vec<usize> {
         let nodes = nodes.iter().copied();
-        nodes.filter(|node| board.nodes[*node].can_receive()).collect()
+        nodes.filter(|node| planning.nodes[*node].can_receive()).collect()
     };
-    let places = board.places.iter().map(|(place, nodes)| (*place, open(nodes)));
+    let places = planning.places.iter().map(|(place, nodes)| (*place, open(nodes)));
     let places = places.filter(|(_, nodes)| !nodes.is_empty());
     let takers = places.map(|(place, nodes)| Takers {
         place,
-        least: least(board, nodes.iter(), |node| node.replicas),
+        least: least(planning, nodes.iter(), |node| node.replicas),
         nodes,
     });
     takers.collect()
 }
 
 /// Ranges that can do without being looked after, by node that has a replica.
-fn whole(board: &Board<'_>) -> Vec<Vec<usize>> {
-    let mut held = vec![Vec::new(); board.nodes.len()];
-    for (at, placed) in board.ranges.iter().enumerate() {
-        let is_whole = placed.homes.len() >= board.wanted(at) && board.live(at) == placed.homes.len();
-        if is_whole && board.may_balance(at) {
+fn whole(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
+    let mut held = vec![Vec::new(); planning.nodes.len()];
+    for (at, placed) in planning.ranges.iter().enumerate() {
+        let is_whole = placed.homes.len() >= planning.wanted(at) && planning.live(at) == placed.homes.len();
+        if is_whole && planning.may_balance(at) {
             placed.homes.iter().for_each(|home| held[*home].push(at));
         }
     }
@@ -143,11 +147,11 @@ fn whole(board: &Board<'_>) -> Vec<Vec<usize>> {
 
 /// Ranges whose leader may change, by node that leads. The meta group's stays: the scheduler runs there, and would forget for how long
 /// ranges have been cold.
-fn led_by(board: &Board<'_>) -> Vec<Vec<usize>> {
-    let mut led = vec![Vec::new(); board.nodes.len()];
-    for (at, placed) in board.ranges.iter().enumerate() {
-        let has_majority = board.live(at) * 2 > placed.homes.len();
-        let may_change = board.may_balance(at) && has_majority && GroupId(placed.id) != GroupId::META;
+fn led_by(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
+    let mut led = vec![Vec::new(); planning.nodes.len()];
+    for (at, placed) in planning.ranges.iter().enumerate() {
+        let has_majority = planning.live(at) * 2 > placed.homes.len();
+        let may_change = planning.may_balance(at) && has_majority && GroupId(placed.id) != GroupId::META;
         if let Some(leader) = placed.leader.filter(|_| may_change) {
             led[leader].push(at);
         }
@@ -157,23 +161,23 @@ fn led_by(board: &Board<'_>) -> Vec<Vec<usize>> {
 
 /// The replica whose move helps most. Those that would go if they had not been moved so often are marked.
 fn best_move(
-    board: &Board<'_>,
+    planning: &PlanningState<'_>,
     from: usize,
     held: &[usize],
     takers: &[Takers],
     (least, average): (&Weight, &Weight),
     stuck: &mut [bool],
 ) -> Best {
-    let giver = &board.nodes[from];
+    let giver = &planning.nodes[from];
     let has = &giver.replicas.weight;
     let mut best: Best = None;
-    for &at in held.iter().filter(|at| !board.ranges[**at].is_busy) {
+    for &at in held.iter().filter(|at| !planning.ranges[**at].is_busy) {
         let Placed {
             replica,
             homes,
             range,
             ..
-        } = &board.ranges[at];
+        } = &planning.ranges[at];
         let gain_with = |taker: &Weight, best: &Best| {
             let gain = gain(has, taker, replica);
             let is_better = gain > best.map_or(0, |(gain, ..)| gain);
@@ -183,14 +187,14 @@ fn best_move(
         if gain_with(least, &best).is_none() {
             continue;
         }
-        let crowd = board.crowd(at, from, giver.place);
-        let is_open = |takers: &&Takers| board.crowd(at, from, takers.place) <= crowd;
+        let crowd = planning.crowd(at, from, giver.place);
+        let is_open = |takers: &&Takers| planning.crowd(at, from, takers.place) <= crowd;
         for Takers { nodes, least, .. } in takers.iter().filter(is_open) {
             if gain_with(least, &best).is_none() {
                 continue;
             }
             for &to in nodes.iter().filter(|node| !homes.contains(node)) {
-                match gain_with(&board.nodes[to].replicas.weight, &best) {
+                match gain_with(&planning.nodes[to].replicas.weight, &best) {
                     Some(gain) if range.moves < MOVES_OF_A_RANGE_MAX => best = Some((gain, at, to)),
                     Some(_) => stuck[at] = true,
                     None => {}
@@ -202,33 +206,36 @@ fn best_move(
 }
 
 /// The leader whose change helps most.
-fn best_transfer(board: &Board<'_>, from: usize, led: &[usize], average: &Weight) -> Best {
-    let has = &board.nodes[from].leaders.weight;
+fn best_transfer(planning: &PlanningState<'_>, from: usize, led: &[usize], average: &Weight) -> Best {
+    let has = &planning.nodes[from].leaders.weight;
     let mut best: Best = None;
-    for &at in led.iter().filter(|at| !board.ranges[**at].is_busy) {
-        let placed = &board.ranges[at];
-        for &heir in placed.homes.iter().filter(|home| can_lead(board, at, **home)) {
-            let taker = &board.nodes[heir].leaders.weight;
+    for &at in led.iter().filter(|at| !planning.ranges[**at].is_busy) {
+        let placed = &planning.ranges[at];
+        for &successor in placed.homes.iter().filter(|home| can_lead(planning, at, **home)) {
+            let taker = &planning.nodes[successor].leaders.weight;
             let gain = gain(has, taker, &placed.lead);
-            let is_better = heir != from && gain > best.map_or(0, |(gain, ..)| gain);
+            let is_better = successor != from && gain > best.map_or(0, |(gain, ..)| gain);
             if is_better && is_worth_it(has, taker, &placed.lead, average) {
-                best = Some((gain, at, heir));
+                best = Some((gain, at, successor));
             }
         }
     }
     best
 }
 
-fn can_lead(board: &Board<'_>, at: usize, home: usize) -> bool {
-    board.nodes[home].may_lead && board.votes(at, home) && board.answers(at, home)
+fn can_lead(planning: &PlanningState<'_>, at: usize, home: usize) -> bool {
+    planning.nodes[home].may_lead && planning.votes(at, home) && planning.answers(at, home)
 }
 
 /// Who else could have led, and what spoke against it.
-fn other_heirs(board: &Board<'_>, at: usize, named: [usize; 2]) -> String {
-    let others = board.ranges[at].homes.iter().filter(|home| !named.contains(home));
+fn other_successors(planning: &PlanningState<'_>, at: usize, named: [usize; 2]) -> String {
+    let others = planning.ranges[at]
+        .homes
+        .iter()
+        .filter(|home| !named.contains(home));
     words::alternatives(others.map(|home| {
-        let site = &board.nodes[*home];
-        match can_lead(board, at, *home) {
+        let site = &planning.nodes[*home];
+        match can_lead(planning, at, *home) {
             true => format!(
                 "node {} leads {}",
                 site.id,
@@ -244,14 +251,14 @@ type Measure = (&'static str, fn(&Site<'_>) -> Load);
 
 /// Returns the inputs and the reason of a step from one node to another.
 fn describe(
-    board: &Board<'_>,
+    planning: &PlanningState<'_>,
     at: usize,
     [from, to]: [usize; 2],
     (what, load): Measure,
     average: &Weight,
 ) -> (String, String) {
-    let range = board.ranges[at].range;
-    let (from, to) = (&board.nodes[from], &board.nodes[to]);
+    let range = planning.ranges[at].range;
+    let (from, to) = (&planning.nodes[from], &planning.nodes[to]);
     let (giver, taker) = (load(from).weight, load(to).weight);
     let ahead = |part: &usize| giver.parts[*part] - taker.parts[*part];
     let part = (0..PARTS.len()).max_by_key(ahead).unwrap_or_default();

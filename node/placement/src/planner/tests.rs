@@ -3,18 +3,18 @@
 use super::*;
 use crate::tests::{cluster, running, with_equal};
 
-fn four(ranges: usize) -> Picture {
+fn four(ranges: usize) -> ClusterState {
     with_equal(cluster(&["a"; 4]), ranges)
 }
 
 #[test]
 fn a_move_to_a_node_that_is_full_or_leaves_is_given_up() {
-    let (mut picture, from) = (four(1), NodeId(3));
+    let (mut cluster_state, from) = (four(1), NodeId(3));
     let operation = running(OperationKind::MoveReplica { from }, 2, 4);
     let mut is_given_up = |state, unfit: &str| {
-        let node = picture.nodes.get_mut(&4).unwrap();
+        let node = cluster_state.nodes.get_mut(&4).unwrap();
         (node.state, node.unfit) = (state, unfit.to_owned());
-        hopeless(&picture, &operation, 0).is_some()
+        hopeless(&cluster_state, &operation, 0).is_some()
     };
     assert!(!is_given_up(NodeState::Joined, "its disk is slow"));
     assert!(is_given_up(NodeState::Joined, "its disk is nearly full"));
@@ -23,25 +23,25 @@ fn a_move_to_a_node_that_is_full_or_leaves_is_given_up() {
 
 #[test]
 fn ranges_that_rest_leave_the_limits_to_others() {
-    let (mut picture, mut begun, now) = (four(12), Begun::default(), Instant::now());
-    let first = plan(&picture).steps;
+    let (mut cluster_state, mut begun, now) = (four(12), PlannerMemory::default(), Instant::now());
+    let first = plan(&cluster_state).steps;
     let first = &first[..4];
     begun.last.extend(first.iter().map(|step| (step.group.0, now)));
-    begun.mark(&mut picture, now);
-    let next = plan(&picture).steps;
+    begun.mark(&mut cluster_state, now);
+    let next = plan(&cluster_state).steps;
     assert!(next.len() >= 4 && next.iter().all(|step| !begun.last.contains_key(&step.group.0)));
 }
 
 #[test]
 fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
     let waits = |count| {
-        let (mut begun, start) = (Begun::default(), Instant::now());
+        let (mut begun, start) = (PlannerMemory::default(), Instant::now());
         begun.failures.insert(2, (count, start));
         (0..100).find(|seconds| {
-            let mut picture = four(1);
-            picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
-            begun.mark(&mut picture, start + Duration::from_secs(*seconds));
-            plan(&picture).repairs == 1
+            let mut cluster_state = four(1);
+            cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
+            begun.mark(&mut cluster_state, start + Duration::from_secs(*seconds));
+            plan(&cluster_state).repairs == 1
         })
     };
     assert_eq!([1, 2, 4, 99].map(waits), [0, 1, 7, 30].map(Some));
@@ -49,11 +49,11 @@ fn a_repair_that_fails_again_and_again_waits_longer_each_time() {
 
 #[test]
 fn repairs_that_succeed_hold_up_no_other() {
-    let (mut picture, mut begun) = (four(1), Begun::default());
-    picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
-    let repair = plan(&picture).steps.remove(0);
-    let (_, healed, _) = crate::forecast(&picture, 1);
-    for (after, failures) in [(&healed, None), (&picture, Some(1))] {
+    let (mut cluster_state, mut begun) = (four(1), PlannerMemory::default());
+    cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
+    let repair = plan(&cluster_state).steps.remove(0);
+    let (_, healed, _) = crate::forecast(&cluster_state, 1);
+    for (after, failures) in [(&healed, None), (&cluster_state, Some(1))] {
         begun.repairs.insert(7, repair.clone());
         begun.count_failures(after, Instant::now());
         assert_eq!(
@@ -65,9 +65,9 @@ fn repairs_that_succeed_hold_up_no_other() {
 
 #[test]
 fn the_journal_hears_once_of_ranges_that_are_blocked() {
-    let (mut picture, mut begun) = (with_equal(cluster(&["a"; 3]), 100), Begun::default());
-    picture.nodes.get_mut(&3).unwrap().health = Health::Dead;
-    let mut entries = || begun.newly_blocked(&plan(&picture).blocked, Instant::now());
+    let (mut cluster_state, mut begun) = (with_equal(cluster(&["a"; 3]), 100), PlannerMemory::default());
+    cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
+    let mut entries = || begun.newly_blocked(&plan(&cluster_state).blocked, Instant::now());
     let first = entries();
     assert!(matches!(&first[..], [Command::Decline { reason, .. }] if reason.contains("start node 3 again")));
     assert_eq!(entries(), []);
@@ -75,46 +75,55 @@ fn the_journal_hears_once_of_ranges_that_are_blocked() {
 
 #[test]
 fn a_node_that_is_there_has_left_when_it_says_that_it_is_empty() {
-    let (mut picture, mut begun, now) = (four(1), Begun::default(), Instant::now());
-    picture.nodes.get_mut(&4).unwrap().state = NodeState::Leaving;
-    picture.held.insert(4, 1);
-    assert_eq!(begun.gone(&picture, now), []);
-    assert!(begun.gone(&picture, now + CLEAN_UP)[0].1.contains("did not say"));
-    picture.held.insert(4, 0);
-    assert_eq!(Begun::default().gone(&picture, now).len(), 1);
+    let (mut cluster_state, mut begun, now) = (four(1), PlannerMemory::default(), Instant::now());
+    cluster_state.nodes.get_mut(&4).unwrap().state = NodeState::Leaving;
+    cluster_state.held.insert(4, 1);
+    assert_eq!(begun.gone(&cluster_state, now), []);
+    assert!(
+        begun.gone(&cluster_state, now + CLEAN_UP)[0]
+            .1
+            .contains("did not say")
+    );
+    cluster_state.held.insert(4, 0);
+    assert_eq!(PlannerMemory::default().gone(&cluster_state, now).len(), 1);
 }
 
 #[test]
 fn a_node_has_not_left_while_a_replica_is_on_its_way_there() {
-    let (mut picture, from) = (four(1), NodeId(3));
-    assert!(is_empty(&picture, 4) && !is_empty(&picture, 3));
-    picture
+    let (mut cluster_state, from) = (four(1), NodeId(3));
+    assert!(is_empty(&cluster_state, 4) && !is_empty(&cluster_state, 3));
+    cluster_state
         .running
         .push(running(OperationKind::MoveReplica { from }, 2, 4));
-    assert!(!is_empty(&picture, 4));
+    assert!(!is_empty(&cluster_state, 4));
 }
 
 #[test]
 fn a_node_that_was_just_killed_gets_no_leaders() {
-    let mut picture = with_equal(cluster(&["a"; 3]), 12);
-    for (id, range) in &mut picture.ranges {
+    let mut cluster_state = with_equal(cluster(&["a"; 3]), 12);
+    for (id, range) in &mut cluster_state.ranges {
         range.leader = Some(id % 2 + 1);
     }
-    let goes_to_3 = |picture: &Picture| plan(picture).steps.iter().any(|step| step.node == NodeId(3));
-    assert!(goes_to_3(&picture));
+    let goes_to_3 = |cluster_state: &ClusterState| {
+        plan(cluster_state)
+            .steps
+            .iter()
+            .any(|step| step.node == NodeId(3))
+    };
+    assert!(goes_to_3(&cluster_state));
     // Its link is still up, but only the other nodes have reported their usage.
-    picture.held.extend([(1, 12), (2, 12)]);
-    crate::compose::mark_unresponsive(&mut picture);
-    assert!(!goes_to_3(&picture));
+    cluster_state.held.extend([(1, 12), (2, 12)]);
+    crate::compose::mark_unresponsive(&mut cluster_state);
+    assert!(!goes_to_3(&cluster_state));
 }
 
 #[test]
 fn the_meta_group_is_asked_to_end_maintenance_whatever_the_wall_clock_shows() {
-    let mut picture = four(1);
-    assert_eq!(maintenance_to_check(&picture), []);
+    let mut cluster_state = four(1);
+    assert_eq!(maintenance_to_check(&cluster_state), []);
     let ahead = u64::MAX / 2; // far ahead of any wall clock
-    picture.maintenance = BTreeMap::from([(1, ahead + 9), (2, ahead), (3, ahead + 5)]);
-    assert_eq!(maintenance_to_check(&picture), [NodeId(2)]);
-    picture.meta_clock = ahead + 5;
-    assert_eq!(maintenance_to_check(&picture), [NodeId(2), NodeId(3)]);
+    cluster_state.maintenance = BTreeMap::from([(1, ahead + 9), (2, ahead), (3, ahead + 5)]);
+    assert_eq!(maintenance_to_check(&cluster_state), [NodeId(2)]);
+    cluster_state.meta_clock = ahead + 5;
+    assert_eq!(maintenance_to_check(&cluster_state), [NodeId(2), NodeId(3)]);
 }

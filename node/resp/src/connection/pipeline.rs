@@ -34,7 +34,7 @@ use std::time::Duration;
 
 /// How a command is replied to.
 #[derive(Clone, Copy)]
-pub(crate) struct Manner {
+pub(crate) struct ReplyFormat {
     /// The command.
     pub(crate) spec: &'static Spec,
     /// In this version of the protocol.
@@ -87,7 +87,7 @@ struct Held {
 }
 
 struct Slot {
-    manner: Manner,
+    format: ReplyFormat,
     state: State,
 }
 
@@ -191,9 +191,9 @@ impl Pipeline {
     }
 
     /// Takes a reply that is written already.
-    pub(crate) fn reply(&mut self, manner: Manner, reply: Bytes) {
+    pub(crate) fn reply(&mut self, format: ReplyFormat, reply: Bytes) {
         let state = State::Ready(reply);
-        self.add(Slot { manner, state });
+        self.add(Slot { format, state });
     }
 
     fn add(&mut self, slot: Slot) {
@@ -204,7 +204,7 @@ impl Pipeline {
 
     /// Takes the next command's work and sends what may be sent. `layout` is the service's from before the command was
     /// looked at.
-    pub(crate) fn push(&mut self, manner: Manner, work: Work, layout: u64) {
+    pub(crate) fn push(&mut self, format: ReplyFormat, work: Work, layout: u64) {
         let number = (self.first + self.slots.len() as u64) << PARTS_BITS;
         let (state, parts) = match work {
             Work::One(part, shape) => (State::One(Claim::of(&part), shape), vec![part]),
@@ -219,7 +219,7 @@ impl Pipeline {
                 (State::Many(Box::new(many)), parts)
             }
         };
-        self.add(Slot { manner, state });
+        self.add(Slot { format, state });
         self.bytes += parts.iter().map(|part| part.payload.len()).sum::<usize>();
         let layout = (self.service.layout() == layout).then_some(layout);
         if self.may_send(layout) && self.held.is_empty() {
@@ -404,7 +404,7 @@ impl Pipeline {
             number,
         };
         let source = Source {
-            command: self.slots[self.position(number)].manner.spec.name,
+            command: self.slots[self.position(number)].format.spec.name,
             client: Some(self.client.clone()),
         };
         self.service.submit_for(source, request, ticket);
@@ -514,21 +514,21 @@ impl Slot {
     }
 
     fn write(self, out: &mut BytesMut) {
-        if self.manner.silent {
+        if self.format.silent {
             return;
         }
         let mut reply = Reply {
             out,
-            protocol: self.manner.protocol,
+            protocol: self.format.protocol,
         };
         match self.state {
             State::Ready(bytes) => reply.out.extend_from_slice(&bytes),
             State::Answered(shape, Outcome::Answered(bytes)) => match Answer::decode(bytes) {
-                Some(answer) => write_answer(&mut reply, self.manner.spec, &shape, &answer),
-                None => reply.error(unreadable_text(self.manner.spec)),
+                Some(answer) => write_answer(&mut reply, self.format.spec, &shape, &answer),
+                None => reply.error(unreadable_text(self.format.spec)),
             },
             State::Answered(_, other) => reply.error(refusal_text(&other)),
-            State::Many(many) => many.gather.write(&mut reply, self.manner.spec),
+            State::Many(many) => many.gather.write(&mut reply, self.format.spec),
             State::One(..) => unreachable!("only complete slots are written"),
         }
     }

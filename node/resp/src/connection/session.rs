@@ -1,7 +1,7 @@
 //! One client's conversation, without its socket: bytes in, requests and replies out, in order.
 //! The socket, and waiting, are in `connection.rs`; what commands mean is in `*_commands.rs`.
 
-use super::pipeline::{Manner, Pipeline};
+use super::pipeline::{Pipeline, ReplyFormat};
 use crate::commands::call::{
     self, Call, Database, Handler, Replies, SessionState, as_c_string, check_length, wrong_arity,
 };
@@ -159,8 +159,8 @@ impl Session {
     }
 
     fn is_full(&self) -> bool {
-        let is_stranger = !self.state.authenticated && self.out.len() >= OUTPUT_BYTES_SOFT;
-        self.pipeline.is_full() || is_stranger
+        let is_unauthenticated = !self.state.authenticated && self.out.len() >= OUTPUT_BYTES_SOFT;
+        self.pipeline.is_full() || is_unauthenticated
     }
 
     fn on_protocol_error(&mut self, error: &ProtocolError) {
@@ -176,12 +176,12 @@ impl Session {
         };
         reply.error([b"ERR Protocol error: ", &error.0[..]].concat());
         let silent = self.state.replies != Replies::On;
-        let manner = Manner {
+        let format = ReplyFormat {
             spec: &UNKNOWN_COMMAND.spec,
             protocol: self.state.protocol,
             silent,
         };
-        self.pipeline.reply(manner, self.scratch.split().freeze());
+        self.pipeline.reply(format, self.scratch.split().freeze());
     }
 
     /// Runs the command that the decoder has completed.
@@ -228,16 +228,16 @@ impl Session {
             None
         });
         let silent = matches!(self.state.replies, Replies::Off | Replies::Skip);
-        let manner = Manner {
+        let format = ReplyFormat {
             spec,
             protocol: self.state.protocol,
             silent,
         };
         match work {
-            Some(work) => self.pipeline.push(manner, work, layout),
+            Some(work) => self.pipeline.push(format, work, layout),
             None if direct && silent => self.out.truncate(start),
             None if direct => {}
-            None => self.pipeline.reply(manner, self.scratch.split().freeze()),
+            None => self.pipeline.reply(format, self.scratch.split().freeze()),
         }
     }
 }

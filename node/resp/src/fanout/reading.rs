@@ -1,11 +1,11 @@
-//! MGET and EXISTS: a range looks at some of their keys at a time (`kv::Look`), and the reply is still of one moment.
+//! MGET and EXISTS: a range looks at some of their keys at a time (`kv::MultiGet`), and the reply is still of one moment.
 //!
 //! **One moment.** When one look was not enough, all keys of the range are looked at again, without their values. What was
 //! changed meanwhile is read again, until a whole round finds nothing new: between that round and the one before, everything was
 //! as it is replied. Keys that share a tag are replied to only so. For other keys, if they change all the time, each is as it was
 //! at some moment during the command: a split might have put them into several ranges at any time.
 //!
-//! A key that is named several times is read once. In a transaction, and where the range's leader does not know `Look`, all keys
+//! A key that is named several times is read once. In a transaction, and where the range's leader does not know `MultiGet`, all keys
 //! are read at once.
 
 use super::part::{Keys, Part};
@@ -15,7 +15,7 @@ use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::limits::{GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX};
 use flotilla_kv::record::Record;
-use flotilla_kv::{Look, Query, Slice, tag};
+use flotilla_kv::{MultiGet, Query, Slice, tag};
 use flotilla_service::{Kind, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ impl Reading {
         }
     }
 
-    /// The range's leader does not know what a `Look` is: all keys at once. None: it was asked for that.
+    /// The range's leader does not know what a `MultiGet` is: all keys at once. None: it was asked for that.
     pub(crate) fn ask_for_all(&mut self, course: usize) -> Option<Part> {
         if self.courses[course].pass == Pass::Whole {
             return None;
@@ -202,7 +202,7 @@ impl Reading {
             },
             payload: match course.pass {
                 Pass::Whole => course.whole(self.values),
-                Pass::Read | Pass::Check => Look { keys, values }.encode(),
+                Pass::Read | Pass::Check => MultiGet { keys, values }.encode(),
             },
             keys: Keys::Several,
         }

@@ -27,7 +27,7 @@ fn a_pipeline_of_writes_to_one_key_takes_two_requests() {
     let counted: String = (1..=JOINED_MAX + 1).map(|sum| format!(":{sum}\r\n")).collect();
     assert_eq!(release_all(&mut rig), (counted, 2));
 
-    rig.service.set_rules(EXEC_LEVEL - 1);
+    rig.service.set_level(EXEC_LEVEL - 1);
     rig.send(&"INCR a\n".repeat(10));
     assert_eq!(
         release_all(&mut rig).1,

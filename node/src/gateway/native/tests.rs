@@ -140,7 +140,7 @@ impl Admin for Nobody {
         done(Outcome::Unknown);
     }
 
-    fn picture(&self, _client: Option<SocketAddr>, done: Done) {
+    fn cluster_state(&self, _client: Option<SocketAddr>, done: Done) {
         done(Response::Picture(vec![1]));
     }
 

@@ -1,7 +1,7 @@
 //! The commands that runbooks, the fifteen questions and the panels name, against a real cluster.
 
 use super::{BOARDS, board, panels, read, run, text};
-use flotilla_tests::cluster::{Cluster, PATIENCE, ask, flotilla};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, ask, flotilla};
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -57,7 +57,11 @@ pub(super) fn all_work(cluster: &Cluster, codes: &[i32]) {
             if output.status.code().is_some_and(|code| codes.contains(&code)) && !said.is_empty() {
                 return;
             }
-            assert!(begin.elapsed() < PATIENCE, "{line}: {}\n{said}", output.status);
+            assert!(
+                begin.elapsed() < WAIT_TIMEOUT,
+                "{line}: {}\n{said}",
+                output.status
+            );
             std::thread::sleep(Duration::from_millis(300)); // pace: between two tries
         }
     };

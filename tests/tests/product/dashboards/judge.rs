@@ -4,7 +4,7 @@ use super::load::Load;
 use super::monitor::{Monitor, Sample, WINDOW, now};
 use super::shown::shown;
 use super::{BOARDS, board, items, panels, read, text};
-use flotilla_tests::cluster::PATIENCE;
+use flotilla_tests::cluster::WAIT_TIMEOUT;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -83,7 +83,10 @@ impl Judge<'_> {
                     wrong.extend(found.iter().map(|found| format!("{line}\n    found {found}\n")));
                     found.is_some()
                 });
-                assert!(open.is_empty() || begin.elapsed() < PATIENCE, "{name}:\n{wrong}");
+                assert!(
+                    open.is_empty() || begin.elapsed() < WAIT_TIMEOUT,
+                    "{name}:\n{wrong}"
+                );
                 if !open.is_empty() {
                     std::thread::sleep(Duration::from_millis(300)); // pace: between two looks
                 }

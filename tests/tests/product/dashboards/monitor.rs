@@ -1,7 +1,7 @@
 //! The real Prometheus and Alertmanager with the shipped files, in which only addresses and times are changed: minutes become seconds.
 
 use super::{items, path, read, text};
-use flotilla_tests::cluster::{PATIENCE, free_ports};
+use flotilla_tests::cluster::{WAIT_TIMEOUT, free_ports};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -179,7 +179,7 @@ fn get(port: u16, page: &str) -> Result<Value, String> {
     let mut answer = String::new();
     let mut exchange = || {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         stream.write_all(format!("GET {page} HTTP/1.0\r\n\r\n").as_bytes())?;
         stream.read_to_string(&mut answer)
     };

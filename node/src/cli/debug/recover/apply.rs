@@ -155,7 +155,7 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
         let count = GRANT_IDS_MAX;
         commands.extend((0..blocks).map(|_| Command::Grant { node, count }));
     }
-    if notes.use_rules(PLACEMENT_LEVEL) {
+    if notes.use_level(PLACEMENT_LEVEL) {
         commands.extend(plan.new_meta.iter().flat_map(restore));
         commands.extend(plan.lost.iter().map(|lost| take_out(NodeId(*lost))));
     }

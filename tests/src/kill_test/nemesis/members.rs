@@ -3,9 +3,9 @@
 
 use super::{Harm, Nemesis};
 use crate::cluster::{Node, get, run};
-use crate::ordeal::UP_MAX;
-use crate::ordeal::orders::{self, Range, number, say};
-use crate::ordeal::tuning::ALWAYS;
+use crate::kill_test::UP_MAX;
+use crate::kill_test::orders::{self, Range, number, say};
+use crate::kill_test::tuning::ALWAYS;
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -70,7 +70,7 @@ impl Nemesis {
 
     /// Has replicas move from this node and to it; the operations.
     fn begin_moves(&self, at: usize) -> BTreeSet<u64> {
-        let (dir, door) = (self.cluster.dir.path(), self.door(at));
+        let (dir, door) = (self.cluster.dir.path(), self.service(at));
         let id = self.cluster.nodes[at].id as u64;
         let ranges = orders::ranges(dir, door).unwrap_or_default();
         let (here, elsewhere): (Vec<&Range>, Vec<&Range>) =
@@ -94,7 +94,7 @@ impl Nemesis {
     fn is_any_under_way(&self, at: usize, operations: &BTreeSet<u64>) -> bool {
         let begin = Instant::now();
         while begin.elapsed() < UP_MAX {
-            if let Ok(all) = say(self.cluster.dir.path(), self.door(at), "ops ls") {
+            if let Ok(all) = say(self.cluster.dir.path(), self.service(at), "ops ls") {
                 let mut running = all.iter().filter(|one| one["state"] == "running");
                 return running.any(|one| operations.contains(&number(one, "id")));
             }
@@ -166,7 +166,7 @@ impl Nemesis {
         self.insist(at, &format!("node replace {id} --wait={patience}s"));
         let (begin, newcomer) = (Instant::now(), self.cluster.nodes[at].id as u64);
         let has_some = || {
-            let ranges = orders::ranges(self.cluster.dir.path(), self.door(at)).unwrap_or_default();
+            let ranges = orders::ranges(self.cluster.dir.path(), self.service(at)).unwrap_or_default();
             ranges.iter().any(|range| range.voters.contains(&newcomer))
         };
         while !has_some() {
@@ -196,7 +196,7 @@ impl Nemesis {
     pub(super) fn insist(&mut self, at: usize, line: &str) -> bool {
         let begin = Instant::now();
         loop {
-            let Err(refusal) = say(self.cluster.dir.path(), self.door(at), line) else {
+            let Err(refusal) = say(self.cluster.dir.path(), self.service(at), line) else {
                 return true;
             };
             if refusal.is_odd || begin.elapsed() > UP_MAX {
@@ -209,7 +209,7 @@ impl Nemesis {
     }
 
     /// A node that takes orders about this one.
-    fn door(&self, at: usize) -> &Node {
+    fn service(&self, at: usize) -> &Node {
         let nodes = &self.cluster.nodes;
         &nodes[(at + 1) % nodes.len()]
     }

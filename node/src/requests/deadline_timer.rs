@@ -11,7 +11,7 @@ use std::time::Instant;
 
 /// What waits for a point in time, and the way to wake the thread.
 #[derive(Default)]
-pub(super) struct Keeper {
+pub(super) struct DeadlineTimer {
     schedule: Mutex<Schedule>,
     wake: Condvar,
     asleep: AtomicBool,
@@ -23,7 +23,7 @@ struct Schedule {
     stopping: bool,
 }
 
-impl Keeper {
+impl DeadlineTimer {
     /// Sends the request with this number again at `when`.
     pub(super) fn again(&self, when: Instant, number: u64) {
         self.lock().again.push(Reverse((when, number)));
@@ -96,7 +96,7 @@ impl Schedule {
 
 /// One round of the thread's work, for whoever has none. False: nothing is open.
 pub(super) fn attend(shared: &Shared) -> bool {
-    let due = shared.keeper.lock().due((shared.now)());
+    let due = shared.deadline_timer.lock().due((shared.now)());
     due.into_iter().for_each(|number| shared.send_again(number));
     shared.sweep() > 0
 }
@@ -105,7 +105,7 @@ pub(super) fn attend(shared: &Shared) -> bool {
 pub(super) fn run(shared: &Arc<Shared>) {
     let mut idle = 0;
     let mut sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
-    while let Some(due) = shared.keeper.wait(sweep_at) {
+    while let Some(due) = shared.deadline_timer.wait(sweep_at) {
         for number in due {
             shared.send_again(number);
         }
@@ -121,7 +121,7 @@ pub(super) fn run(shared: &Arc<Shared>) {
 
 /// Says that the thread sleeps, then looks again: a request opened after that look wakes the thread.
 fn dozes_off(shared: &Shared) -> bool {
-    shared.keeper.asleep.store(true, Ordering::SeqCst);
+    shared.deadline_timer.asleep.store(true, Ordering::SeqCst);
     let empty = shared.sweep() == 0;
-    empty || !shared.keeper.asleep.swap(false, Ordering::SeqCst)
+    empty || !shared.deadline_timer.asleep.swap(false, Ordering::SeqCst)
 }

@@ -1,6 +1,6 @@
 //! The picture as the scheduler reckons with it: what is under way counts as done, and against the limits. Steps are tried and taken here.
 
-use crate::picture::{Health, Node, Picture, Range, Rest};
+use crate::cluster_state::{ClusterState, Health, Node, Range, Rest};
 use crate::replica_count::{USUAL_REPLICAS, wanted};
 use crate::score::{Crowd, Place, Scale, Weight};
 use flotilla_meta::limits::SPREAD_MAX;
@@ -28,7 +28,7 @@ static UNKNOWN: Node = Node {
 };
 
 /// Nodes and ranges, by their place in these lists.
-pub(crate) struct Board<'a> {
+pub(crate) struct PlanningState<'a> {
     pub(crate) settings: &'a Settings,
     /// In the order of their ids.
     pub(crate) nodes: Vec<Site<'a>>,
@@ -109,11 +109,11 @@ pub(crate) struct Placed<'a> {
     pub(crate) lead: Weight,
 }
 
-impl<'a> Board<'a> {
-    pub(crate) fn of(picture: &'a Picture) -> Board<'a> {
-        let settings = &picture.settings;
+impl<'a> PlanningState<'a> {
+    pub(crate) fn of(cluster_state: &'a ClusterState) -> PlanningState<'a> {
+        let settings = &cluster_state.settings;
         let mut values = BTreeMap::new();
-        let nodes = picture.nodes.iter();
+        let nodes = cluster_state.nodes.iter();
         let nodes: Vec<Site<'a>> = nodes
             .map(|(id, node)| Site::of(*id, node, settings, &mut values))
             .collect();
@@ -130,34 +130,34 @@ impl<'a> Board<'a> {
         let fitting = nodes
             .iter()
             .filter(|site| stays(site.node.state) && fits(site.node));
-        let mut board = Board {
+        let mut planning = PlanningState {
             fitting: fitting.count(),
             settings,
             nodes,
-            ranges: Vec::with_capacity(picture.ranges.len()),
+            ranges: Vec::with_capacity(cluster_state.ranges.len()),
             places: places.into_iter().collect(),
             staying,
             moves: 0,
             transfers: 0,
         };
-        let scale = Scale::of(picture.ranges.values(), staying);
-        for (id, range) in &picture.ranges {
+        let scale = Scale::of(cluster_state.ranges.values(), staying);
+        for (id, range) in &cluster_state.ranges {
             let placed = Placed {
                 id: *id,
                 range,
-                homes: range.homes.iter().map(|home| board.site_of(*home)).collect(),
-                leader: range.leader.map(|leader| board.site_of(leader)),
+                homes: range.homes.iter().map(|home| planning.site_of(*home)).collect(),
+                leader: range.leader.map(|leader| planning.site_of(leader)),
                 is_busy: range.rest == Rest::FromAll,
                 replica: scale.replica(range),
                 lead: scale.leader(range),
             };
-            board.ranges.push(placed);
-            board.put(board.ranges.len() - 1);
+            planning.ranges.push(placed);
+            planning.put(planning.ranges.len() - 1);
         }
-        for operation in &picture.running {
-            board.begin(&operation.planned);
+        for operation in &cluster_state.running {
+            planning.begin(&operation.planned);
         }
-        board
+        planning
     }
 
     /// The node's place in the list. Ids are counted from 1, so it is nearly always where it is looked for first.

@@ -23,7 +23,7 @@ pub(super) fn connect(port: u16, timeout: Duration) -> RedisResult<Connection> {
 
 /// How a client behaves.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Manner {
+pub(super) struct ClientSettings {
     /// How long it waits for an answer.
     pub(super) patience: Duration,
     /// Its mean pause between operations, in microseconds.
@@ -33,7 +33,7 @@ pub(super) struct Manner {
 }
 
 /// Asks until the run stops.
-pub(super) fn run(record: &Record, ports: &[u16], mut draws: Draws, manner: Manner) {
+pub(super) fn run(record: &Record, ports: &[u16], mut draws: Draws, manner: ClientSettings) {
     let mut node = draws.client as usize;
     let mut connection = None;
     while !record.is_stopped() {

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 
 /// A proxy before each node, by place, for nodes that joined later.
 #[derive(Debug, Default)]
-pub(in crate::ordeal) struct Gates(RefCell<Vec<Proxy>>);
+pub(in crate::kill_test) struct Gates(RefCell<Vec<Proxy>>);
 
 impl Gates {
     /// Has the node tell whoever joins that it is behind its gate. Once for each node, in their order.
-    pub(in crate::ordeal) fn equip(&self, node: &mut Node, seed: u64) {
+    pub(in crate::kill_test) fn equip(&self, node: &mut Node, seed: u64) {
         let upstream = ([127, 0, 0, 1], node.quic_port).into();
         let gate = Proxy::start(upstream, seed.wrapping_add(u64::from(node.quic_port)));
         node.tell(&["--advertise", &gate.address().to_string()]);

@@ -11,11 +11,11 @@ use std::time::Instant;
 
 /// The answers that wait to be fetched from this node.
 #[derive(Default)]
-pub(super) struct Parcels(Mutex<Shelf>);
+pub(super) struct ChunkedResponses(Mutex<Shelf>);
 
 #[derive(Default)]
 struct Shelf {
-    parcels: BTreeMap<u64, Parcel>,
+    chunked: BTreeMap<u64, Parcel>,
     /// Of all of them.
     bytes: usize,
 }
@@ -25,7 +25,7 @@ struct Parcel {
     until: Instant,
 }
 
-impl Parcels {
+impl ChunkedResponses {
     /// Takes an answer; its beginning goes at once. None: too much waits already.
     pub(super) fn post(&self, answer: &Bytes, now: Instant) -> Option<Beginning> {
         let mut shelf = self.shelf();
@@ -37,7 +37,7 @@ impl Parcels {
         let (length, first) = (answer.len() as u64, piece_of(answer, 0)?);
         let (answer, until) = (answer.clone(), now + PARCEL_KEPT);
         shelf.bytes += answer.len();
-        let before = shelf.parcels.insert(number, Parcel { answer, until });
+        let before = shelf.chunked.insert(number, Parcel { answer, until });
         assert!(before.is_none(), "random numbers of 64 bits differ");
         Some(Beginning {
             number,
@@ -49,7 +49,7 @@ impl Parcels {
     /// The piece that begins at this byte. With the last one the answer is forgotten.
     pub(super) fn piece(&self, number: u64, start: usize, now: Instant) -> Option<Bytes> {
         let mut shelf = self.shelf();
-        let parcel = shelf.parcels.get_mut(&number)?;
+        let parcel = shelf.chunked.get_mut(&number)?;
         parcel.until = now + PARCEL_KEPT;
         let piece = piece_of(&parcel.answer, start)?;
         if start + piece.len() == parcel.answer.len() {
@@ -61,10 +61,10 @@ impl Parcels {
     /// Forgets what nobody fetches any more; how many are left.
     pub(super) fn sweep(&self, now: Instant) -> usize {
         let mut shelf = self.shelf();
-        let late = shelf.parcels.iter().filter(|(_, parcel)| parcel.until <= now);
+        let late = shelf.chunked.iter().filter(|(_, parcel)| parcel.until <= now);
         let late: Vec<u64> = late.map(|(&number, _)| number).collect();
         late.into_iter().for_each(|number| shelf.forget(number));
-        shelf.parcels.len()
+        shelf.chunked.len()
     }
 
     fn shelf(&self) -> MutexGuard<'_, Shelf> {
@@ -74,7 +74,7 @@ impl Parcels {
 
 impl Shelf {
     fn forget(&mut self, number: u64) {
-        let parcel = self.parcels.remove(&number);
+        let parcel = self.chunked.remove(&number);
         self.bytes -= parcel.map_or(0, |parcel| parcel.answer.len());
     }
 }
@@ -129,28 +129,28 @@ mod tests {
 
     #[test]
     fn an_answer_is_fetched_in_pieces_and_forgotten_with_the_last_one() {
-        let (parcels, now) = (Parcels::default(), Instant::now());
+        let (chunked, now) = (ChunkedResponses::default(), Instant::now());
         let answer: Bytes = (0..=255).cycle().take(2 * PIECE_BYTES_MAX + 7).collect();
-        let begun = parcels.post(&answer, now).unwrap();
+        let begun = chunked.post(&answer, now).unwrap();
         let (number, mut arriving) = (begun.number, Arriving::begin(&begun).unwrap());
         while let Some(start) = arriving.next() {
-            assert!(arriving.take(&parcels.piece(number, start, now).unwrap()));
+            assert!(arriving.take(&chunked.piece(number, start, now).unwrap()));
         }
         assert_eq!(arriving.into_bytes(), answer);
-        assert_eq!((parcels.piece(number, 0, now), parcels.sweep(now)), (None, 0));
+        assert_eq!((chunked.piece(number, 0, now), chunked.sweep(now)), (None, 0));
     }
 
     #[test]
     fn what_nobody_fetches_is_forgotten_and_no_more_than_so_much_waits() {
-        let (parcels, now) = (Parcels::default(), Instant::now());
+        let (chunked, now) = (ChunkedResponses::default(), Instant::now());
         let large = Bytes::from(vec![0; PARCELS_BYTES_MAX / 4]);
-        let posted: Vec<_> = (0..5).filter_map(|_| parcels.post(&large, now)).collect();
+        let posted: Vec<_> = (0..5).filter_map(|_| chunked.post(&large, now)).collect();
         assert_eq!(posted.len(), 4);
         let later = now + PARCEL_KEPT / 2;
-        assert!(parcels.piece(posted[0].number, 0, later).is_some());
-        assert_eq!(parcels.sweep(now + PARCEL_KEPT), 1);
-        assert_eq!(parcels.sweep(later + PARCEL_KEPT + Duration::from_millis(1)), 0);
-        assert!(parcels.post(&large, later).is_some());
+        assert!(chunked.piece(posted[0].number, 0, later).is_some());
+        assert_eq!(chunked.sweep(now + PARCEL_KEPT), 1);
+        assert_eq!(chunked.sweep(later + PARCEL_KEPT + Duration::from_millis(1)), 0);
+        assert!(chunked.post(&large, later).is_some());
     }
 
     #[test]

@@ -14,7 +14,7 @@ const SPLITS: u64 = 300;
 /// Between two of them, at least.
 const PAUSE: Duration = Duration::from_millis(200);
 /// For one split: some are ordered where nobody can take them.
-const PATIENCE: Duration = Duration::from_millis(700);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// What all who look at splits share.
 #[derive(Debug, Default)]
@@ -109,8 +109,8 @@ pub(super) async fn run(
         let begun = record.now();
         if clients[node].is_none() {
             let mut options = ClientOptions::new([endpoints[node].clone()], tls.clone());
-            options.timeout = PATIENCE;
-            let connected = tokio::time::timeout(PATIENCE, Client::connect(options)).await;
+            options.timeout = WAIT_TIMEOUT;
+            let connected = tokio::time::timeout(WAIT_TIMEOUT, Client::connect(options)).await;
             clients[node] = connected.ok().and_then(Result::ok);
         }
         if let Some(client) = &clients[node] {

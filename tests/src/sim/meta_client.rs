@@ -4,11 +4,11 @@
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, Time};
-use super::members::Wish;
+use super::members::NodeAction;
 use super::options::Options;
+use super::placement_driver::{News, PlacementDriver};
 use super::placing::ZONE;
 use super::schedule::Happening;
-use super::steward::{News, Steward};
 use super::world::World;
 use super::{keys, trouble};
 use flotilla::meta::encoding::Described;
@@ -29,7 +29,7 @@ use std::task::{Context as Polling, Poll, Wake, Waker};
 use std::time::Duration;
 
 /// How long one request to the meta group may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a process knows, and needs there.
 struct Desk {
@@ -52,12 +52,12 @@ struct Desk {
 type Pending<T, E = Failed> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// Who goes there for a node's process.
-pub(super) struct Envoy {
+pub(super) struct MetaProxy {
     desk: Arc<Desk>,
     /// Since when it is there.
     visit: Option<(Nanos, Pending<()>)>,
     /// Changes of members that wait for ids.
-    wishes: Vec<(Wish, Pending<Range<u64>>)>,
+    wishes: Vec<(NodeAction, Pending<Range<u64>>)>,
     /// What is under way for ranges that merge, by the right one.
     merges: BTreeMap<GroupId, Pending<(), String>>,
     /// The ranges that have changed. As in the product, only such a change makes the leader look for a freeze.
@@ -67,7 +67,7 @@ pub(super) struct Envoy {
     /// The question which of the ranges here were merged away.
     doubts: Option<Pending<Vec<(GroupId, GroupId)>>>,
     /// Where the cluster places its replicas itself.
-    pub(super) steward: Option<Steward>,
+    pub(super) placement_driver: Option<PlacementDriver>,
     woken: Arc<Woken>,
 }
 
@@ -81,16 +81,16 @@ impl Wake for Woken {
     }
 }
 
-impl Envoy {
+impl MetaProxy {
     pub(super) fn new(
         node: NodeId,
         (requests, view): (&Requests, &View),
         time: Time,
         options: &Options,
         bug: Option<Bug>,
-    ) -> Envoy {
-        let service = requests.door(Api::Internal);
-        let client = MetaClient::new(service.clone(), PATIENCE);
+    ) -> MetaProxy {
+        let service = requests.service(Api::Internal);
+        let client = MetaClient::new(service.clone(), WAIT_TIMEOUT);
         let (mut member, placement) = (member(node), options.placement.as_ref());
         member
             .labels
@@ -101,7 +101,7 @@ impl Envoy {
                 node,
                 service,
                 client: client.clone(),
-                timeout: PATIENCE,
+                timeout: WAIT_TIMEOUT,
             },
             client,
             view: view.clone(),
@@ -124,9 +124,9 @@ impl Envoy {
         if desk.news.is_none() {
             watch_for_freezes(&desk, changed.clone(), woken.clone()); // a steward has a listener of its own
         }
-        let steward = |news| Steward::new(desk.merger.clone(), view, news, time, bug);
-        Envoy {
-            steward: desk.news.as_ref().map(steward),
+        let placement_driver = |news| PlacementDriver::new(desk.merger.clone(), view, news, time, bug);
+        MetaProxy {
+            placement_driver: desk.news.as_ref().map(placement_driver),
             desk,
             visit: None,
             wishes: Vec::new(),
@@ -231,7 +231,7 @@ impl Envoy {
     }
 
     /// This change needs ids that were never used, as many as it has newcomers.
-    pub(super) fn want(&mut self, wish: Wish, newcomers: u64) {
+    pub(super) fn want(&mut self, wish: NodeAction, newcomers: u64) {
         let desk = Arc::clone(&self.desk);
         let granted = async move { desk.client.grant(desk.node, newcomers).await };
         self.wishes.push((wish, Box::pin(granted)));
@@ -243,7 +243,7 @@ impl Desk {
     /// What the product does every second and when something changed, in one.
     async fn visit(self: Arc<Desk>, follows: bool) -> Result<(), Failed> {
         let (client, node) = (&self.client, self.node);
-        if client.fleet(0).await?.version == 0 {
+        if client.node_list(0).await?.version == 0 {
             client.bootstrap(&self.founding).await?;
         }
         if !self.has_joined.load(Ordering::Relaxed) {
@@ -255,17 +255,17 @@ impl Desk {
                 Err(why) => return Err(why),
             }
         }
-        let fleet = client.fleet(0).await?;
-        if let Some(meta) = fleet.news.as_ref().and_then(|news| news.meta.clone()) {
+        let node_list = client.node_list(0).await?;
+        if let Some(meta) = node_list.news.as_ref().and_then(|news| news.meta.clone()) {
             self.view.learn(&[meta.0]);
         }
-        let is_outdated = self.view.is_outdated(fleet.ranges);
+        let is_outdated = self.view.is_outdated(node_list.ranges);
         client
             .read_map(|| is_outdated, |ranges| self.view.learn(ranges))
             .await?;
         client.replenish(node, &self.ids).await?;
         if let Some(news) = &self.news {
-            news.fleet.send_replace(fleet);
+            news.node_list.send_replace(node_list);
         }
         if follows || self.news.is_some() {
             self.follow().await?;
@@ -353,9 +353,9 @@ impl World {
         if let Some(router) = &mut node_now.router
             && node_now.paused_until <= now
         {
-            router.envoy.go(now, is_busy || follows, follows);
+            router.meta_client.go(now, is_busy || follows, follows);
             if merges {
-                router.envoy.tend();
+                router.meta_client.tend();
             }
             self.route(node);
         }
@@ -379,30 +379,33 @@ impl World {
         let Some(router) = &mut self.node(node).router else {
             return false;
         };
-        let envoy = &mut router.envoy;
-        if !envoy.woken.0.swap(false, Ordering::Relaxed) {
+        let meta_client = &mut router.meta_client;
+        if !meta_client.woken.0.swap(false, Ordering::Relaxed) {
             return false;
         }
-        let waker = Waker::from(Arc::clone(&envoy.woken));
+        let waker = Waker::from(Arc::clone(&meta_client.woken));
         let mut polling = Polling::from_waker(&waker);
-        let visit = envoy
+        let visit = meta_client
             .visit
             .as_mut()
             .map(|(since, visit)| (*since, visit.as_mut().poll(&mut polling)));
         if let Some((_, Poll::Ready(_))) = visit {
-            envoy.visit = None;
+            meta_client.visit = None;
         }
         let mut granted = Vec::new();
-        for (wish, mut ids) in std::mem::take(&mut envoy.wishes) {
+        for (wish, mut ids) in std::mem::take(&mut meta_client.wishes) {
             match ids.as_mut().poll(&mut polling) {
                 Poll::Ready(Ok(ids)) => granted.push((wish, ids)),
                 Poll::Ready(Err(_)) => {} // whoever wished for it will again
-                Poll::Pending => envoy.wishes.push((wish, ids)),
+                Poll::Pending => meta_client.wishes.push((wish, ids)),
             }
         }
-        let merged = envoy.go_on_merging(&mut polling);
-        let over = envoy.hear_of_merges(&mut polling);
-        let taken = envoy.steward.as_mut().map(|steward| steward.go_on(&mut polling));
+        let merged = meta_client.go_on_merging(&mut polling);
+        let over = meta_client.hear_of_merges(&mut polling);
+        let taken = meta_client
+            .placement_driver
+            .as_mut()
+            .map(|placement_driver| placement_driver.go_on(&mut polling));
         taken
             .iter()
             .flatten()

@@ -152,7 +152,7 @@ impl Heard {
 
 /// The time of one group, as this node knows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct RangeClock {
     /// The largest stamp applied.
     clock: i64,
     time: Steady,
@@ -166,15 +166,15 @@ pub struct Pace {
     is_own: bool,
 }
 
-impl Pace {
+impl RangeClock {
     /// Of a group whose clock was last seen at `clock`.
-    pub fn new(clock: Stamp, now: Instant) -> Pace {
+    pub fn new(clock: Stamp, now: Instant) -> RangeClock {
         let (clock, now) = (signed(clock), millis(now));
         let time = Steady {
             ahead: clock - now,
             since: now,
         };
-        Pace {
+        RangeClock {
             clock,
             time,
             heard: None,
@@ -188,7 +188,7 @@ impl Pace {
     /// split made goes on with its parent's time.
     pub fn open(&mut self, clock: Stamp, now: Instant) {
         if self.clock != signed(clock) {
-            *self = Pace::new(clock, now);
+            *self = RangeClock::new(clock, now);
         }
     }
 
@@ -285,7 +285,7 @@ mod tests {
     /// A node whose wall clock is wrong by `wrong`.
     struct Node {
         wall: WallClock,
-        pace: Pace,
+        pace: RangeClock,
         wrong: i64,
     }
 
@@ -293,7 +293,7 @@ mod tests {
         fn new(wrong: i64) -> Node {
             let node = Node {
                 wall: WallClock::default(),
-                pace: Pace::new(Stamp(0), at(0)),
+                pace: RangeClock::new(Stamp(0), at(0)),
                 wrong,
             };
             node.ahead(0);
@@ -348,7 +348,7 @@ mod tests {
         let down = 10_000;
         for wrong in [HOUR, 30_000, 0, -HOUR] {
             let mut node = Node::new(wrong);
-            node.pace = Pace::new(Stamp((TRUE - down) as u64), at(0));
+            node.pace = RangeClock::new(Stamp((TRUE - down) as u64), at(0));
             let early = node.pace.stamp_from_log(at(1000));
             assert_eq!(early.0 as i64, TRUE - down + 1000);
             node.pace.applied(early, at(1003));
@@ -429,7 +429,7 @@ mod tests {
     #[test]
     fn a_restart_far_behind_the_group_clock_goes_on_from_there() {
         let mut node = Node::new(0);
-        node.pace = Pace::new(Stamp((TRUE + HOUR) as u64), at(0));
+        node.pace = RangeClock::new(Stamp((TRUE + HOUR) as u64), at(0));
         let first = node.lead(10);
         assert_passed((0, HOUR), (10, first));
         assert_passed((10, first), (60_010, node.lead(60_010)));
@@ -444,7 +444,7 @@ mod tests {
         assert_eq!(node.ahead(1000), TRUE + 100);
         assert_passed((0, before), (1000, node.lead(1000)));
         let mut another = Node {
-            pace: Pace::new(Stamp(0), at(0)),
+            pace: RangeClock::new(Stamp(0), at(0)),
             ..node
         };
         assert_passed((0, 0), (2000, another.lead(2000)));

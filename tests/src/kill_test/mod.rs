@@ -3,7 +3,7 @@
 //! been back soon after each healing; all replicas are in their places, and equal. A run in which too little happened is INVALID and fails.
 //!
 //! ```text
-//! cargo run -p flotilla-tests --bin ordeal -- --seconds 3600 --seed 7
+//! cargo run -p flotilla-tests --bin kill-test -- --seconds 3600 --seed 7
 //! ```
 //!
 //! The seed decides what clients ask for and which faults come when; what they meet is up to the operating system, so a
@@ -37,7 +37,7 @@ use lives::Lives;
 use mover::Moves;
 use nemesis::{Gates, Nemesis};
 use record::Record;
-use redis::Manner;
+use redis::ClientSettings;
 use report::Fault;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ const CLIENTS: u32 = 8;
 /// Besides them, impatient ones stay with each node: on two keys one only reads and one only writes. They see the time in
 /// which two nodes may both take themselves for a leader, while patient ones wait for the one that is cut off.
 const IMPATIENT: [Part; 4] = [Part::Watcher(0), Part::Hasty(0), Part::Watcher(1), Part::Hasty(1)];
-const IMPATIENCE: Manner = Manner {
+const IMPATIENCE: ClientSettings = ClientSettings {
     patience: Duration::from_millis(100),
     pause_us: 20_000,
     stays: true,
@@ -71,7 +71,7 @@ const READERS_FROM: u32 = 100;
 /// Mean pause of a patient client between operations, in microseconds.
 const PAUSE_US: u64 = 15_000;
 /// How long it waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The service must be back this soon after a fault was healed and all processes run again.
 const SERVICE_BACK_MAX: Duration = Duration::from_secs(5);
 /// They must run this soon after they were started again: little data lies on their disks.
@@ -315,8 +315,8 @@ impl Clients {
             mover::start(record, moves, cluster, seed),
         ];
         let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
-        let patient = Manner {
-            patience: PATIENCE,
+        let patient = ClientSettings {
+            patience: WAIT_TIMEOUT,
             pause_us: PAUSE_US,
             stays: false,
         };
@@ -379,7 +379,7 @@ fn start_natives(
             let clients = (0..count).map(|number| {
                 let mut options = ClientOptions::new(endpoints.clone(), tls.clone());
                 options.first = number as usize;
-                options.timeout = PATIENCE;
+                options.timeout = WAIT_TIMEOUT;
                 options.exactly_once = number / 2 % 2 == 1;
                 let draws = Draws::new(seed, number, Part::Native);
                 let record = Arc::clone(&record);
@@ -433,7 +433,7 @@ fn keep_or_remove(record: &Record, cluster: &mut Cluster, report: &Report) {
     );
     println!("history: {}, {} operations", path.display(), report.history.len());
     println!(
-        "again: ordeal --seconds {} --seed {}",
+        "again: kill-test --seconds {} --seed {}",
         report.plan.seconds, report.plan.seed
     );
 }

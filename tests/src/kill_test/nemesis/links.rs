@@ -3,10 +3,10 @@
 
 use super::{Harm, Nemesis};
 use crate::cluster::Node;
-use crate::ordeal::orders::{Range, ranges, say};
-use crate::ordeal::redis::connect;
-use crate::ordeal::serving::{describe, list_ranges, unserved};
-use crate::ordeal::{RANGES, UP_MAX};
+use crate::kill_test::orders::{Range, ranges, say};
+use crate::kill_test::redis::connect;
+use crate::kill_test::serving::{describe, list_ranges, unserved};
+use crate::kill_test::{RANGES, UP_MAX};
 use crate::proxy::Faults;
 use redis::{Commands, RedisResult};
 use std::time::{Duration, Instant};
@@ -124,7 +124,7 @@ impl Nemesis {
     }
 
     /// Returns a failure for each key of `delay_forwarded_write` that does not hold the later value.
-    pub(in crate::ordeal) fn overtaken_writes(&self) -> Vec<String> {
+    pub(in crate::kill_test) fn overtaken_writes(&self) -> Vec<String> {
         let check = |key: &String| match read_patiently(self.cluster.nodes[0].resp_port, key) {
             Ok(Some(value)) if value == "second" => None,
             other => Some(format!(

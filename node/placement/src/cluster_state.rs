@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The cluster, as somebody sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Picture {
+pub struct ClusterState {
     /// By id, also those that left.
     pub nodes: BTreeMap<u64, Node>,
     /// By id. Range 1 is the meta group, which has no keys.
@@ -24,7 +24,7 @@ pub struct Picture {
     /// Seconds of silence after which a node counts as lost.
     pub dead_after: u64,
     /// The end of each announced maintenance in milliseconds since 1970, by node. An entry is in force until
-    /// the scheduler removes it. Sent after the other fields: see [`Picture::encode`].
+    /// the scheduler removes it. Sent after the other fields: see [`ClusterState::encode`].
     #[serde(skip)]
     pub maintenance: BTreeMap<u64, u64>,
     /// The meta group's clock, to which the ends in `maintenance` refer. It is 0 if no maintenance is announced.
@@ -39,7 +39,7 @@ pub struct Picture {
 /// process by seconds.
 pub const NO_ANSWER: &str = "it does not answer";
 
-impl Picture {
+impl ClusterState {
     /// Returns the bytes for the command line. Newer fields follow the original format, because older command
     /// lines ignore trailing bytes.
     pub fn encode(&self) -> Vec<u8> {
@@ -48,12 +48,12 @@ impl Picture {
     }
 
     /// Decodes the picture of a node of this or an older version. Returns `None` if the bytes are invalid.
-    pub fn decode(bytes: &[u8]) -> Option<Picture> {
-        let (mut picture, rest): (Picture, _) = postcard::take_from_bytes(bytes).ok()?;
+    pub fn decode(bytes: &[u8]) -> Option<ClusterState> {
+        let (mut cluster_state, rest): (ClusterState, _) = postcard::take_from_bytes(bytes).ok()?;
         if !rest.is_empty() {
-            (picture.maintenance, picture.meta_clock) = postcard::from_bytes(rest).ok()?;
+            (cluster_state.maintenance, cluster_state.meta_clock) = postcard::from_bytes(rest).ok()?;
         }
-        Some(picture)
+        Some(cluster_state)
     }
 
     /// Records the announced maintenance. A node in maintenance never counts as lost, only as silent for
@@ -151,12 +151,12 @@ impl Range {
 }
 
 /// Whether the range's replica on the node is there.
-pub(crate) fn answers(picture: &Picture, range: &Range, node: u64) -> bool {
-    is_up(picture, node) && !range.barred.contains(&node)
+pub(crate) fn answers(cluster_state: &ClusterState, range: &Range, node: u64) -> bool {
+    is_up(cluster_state, node) && !range.barred.contains(&node)
 }
 
 /// Whether the node is there.
-pub(crate) fn is_up(picture: &Picture, node: u64) -> bool {
-    let node = picture.nodes.get(&node);
+pub(crate) fn is_up(cluster_state: &ClusterState, node: u64) -> bool {
+    let node = cluster_state.nodes.get(&node);
     node.is_some_and(|node| node.health == Health::Live)
 }

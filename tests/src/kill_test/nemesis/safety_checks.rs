@@ -3,9 +3,9 @@
 
 use super::{Harm, Nemesis};
 use crate::cluster::Node;
-use crate::ordeal::UP_MAX;
-use crate::ordeal::orders::{Range, say};
-use crate::ordeal::serving::{describe, list_ranges, unserved};
+use crate::kill_test::UP_MAX;
+use crate::kill_test::orders::{Range, say};
+use crate::kill_test::serving::{describe, list_ranges, unserved};
 use std::collections::BTreeSet;
 
 /// Returns whether the range has the same voters in the other list. Replicas move all the time, and a verdict says

@@ -19,7 +19,7 @@ const KEYS: usize = 24;
 /// Between two questions of one client.
 const PAUSE: Duration = Duration::from_millis(25);
 /// How long it waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What was seen of all keys.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,7 +50,7 @@ pub(super) fn run(record: &Record, ports: &[u16], seed: u64, number: usize) -> L
         std::thread::sleep(PAUSE); // pace: the workload's rate
         let Some(open) = connection.as_mut() else {
             node += 1;
-            connection = connect(ports[node % ports.len()], PATIENCE).ok();
+            connection = connect(ports[node % ports.len()], WAIT_TIMEOUT).ok();
             continue;
         };
         keys.retain(|life| life.ends.1 + nanos(AFTERLIFE) > record.now());

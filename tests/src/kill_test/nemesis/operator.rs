@@ -3,8 +3,8 @@
 
 use super::{Harm, Nemesis};
 use crate::cluster::{Node, ask, get};
-use crate::ordeal::probe::takes_writes;
-use crate::ordeal::{RANGES, STOP_MAX, UP_MAX};
+use crate::kill_test::probe::takes_writes;
+use crate::kill_test::{RANGES, STOP_MAX, UP_MAX};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -3,8 +3,8 @@
 use super::links::read_patiently;
 use super::{Harm, Nemesis};
 use crate::cluster::Wrong;
-use crate::ordeal::redis::connect;
-use crate::ordeal::{RANGES, UP_MAX};
+use crate::kill_test::redis::connect;
+use crate::kill_test::{RANGES, UP_MAX};
 use redis::Commands;
 #[cfg(target_os = "linux")]
 use rustix::process::prlimit;

@@ -8,16 +8,16 @@ use super::schedule::Happening;
 use super::trouble::{Phase, at};
 use super::world::World;
 use flotilla::exit;
-use flotilla::meta::{Answer, Command, Ending, Failed, Fleet, NodeRecord, NodeState, Placement, Planned};
+use flotilla::meta::{Answer, Command, Ending, Failed, NodeList, NodeRecord, NodeState, Placement, Planned};
 use flotilla::meta_client::Due;
 use flotilla::placement::compose::compose;
-use flotilla::placement::orders::{Channel, Order, submit};
-use flotilla::placement::planner::{Begun, Planner};
+use flotilla::placement::orders::{AdminRequest, Channel, submit};
+use flotilla::placement::planner::{Planner, PlannerMemory};
 use flotilla::placement::steps::Places;
-use flotilla::placement::{Health, Node, Picture};
+use flotilla::placement::{ClusterState, Health, Node};
 use flotilla::ranges::local::Local;
 use flotilla::ranges::merge::Merger;
-use flotilla::ranges::replicas::heir;
+use flotilla::ranges::replicas::successor;
 use flotilla::ranges::replicate::{LATER, Replicator};
 use flotilla::view::View;
 use multiraft::host::Failure;
@@ -39,7 +39,7 @@ const LIVE: Nanos = 100 * MS;
 /// What the meta group told a process last.
 #[derive(Default)]
 pub(super) struct News {
-    pub(super) fleet: watch::Sender<Fleet>,
+    pub(super) node_list: watch::Sender<NodeList>,
     pub(super) placement: watch::Sender<Option<Placement>>,
 }
 
@@ -97,8 +97,8 @@ impl Local for Played {
         self.ask(group, Request::Change(changes)).await
     }
 
-    async fn transfer(&self, group: GroupId, heir: ReplicaId) -> Result<(), Failure> {
-        self.ask(group, Request::Transfer(heir)).await
+    async fn transfer(&self, group: GroupId, successor: ReplicaId) -> Result<(), Failure> {
+        self.ask(group, Request::Transfer(successor)).await
     }
 
     fn live(&self) -> BTreeSet<NodeId> {
@@ -117,13 +117,13 @@ impl Local for Played {
 enum Done {
     /// True: the range needs nothing more.
     Tended(GroupId, bool),
-    Planned(Begun),
+    Planned(PlannerMemory),
     /// What the meta group took of an operator.
     Ordered(Option<Command>),
 }
 
 /// Who places replicas for a node's process.
-pub(super) struct Steward {
+pub(super) struct PlacementDriver {
     replicator: Rc<Replicator<Played>>,
     tasks: Vec<Pin<Box<dyn Future<Output = Done>>>>,
     tended: BTreeSet<GroupId>,
@@ -131,14 +131,20 @@ pub(super) struct Steward {
     unsettled: BTreeMap<GroupId, Instant>,
     known: Option<(Places, usize)>,
     /// None while it plans.
-    begun: Option<Begun>,
+    begun: Option<PlannerMemory>,
     /// When it heard each node last, or began to listen.
     heard: BTreeMap<NodeId, Nanos>,
     bug: Option<Bug>,
 }
 
-impl Steward {
-    pub(super) fn new(merger: Merger, view: &View, news: &News, time: Time, bug: Option<Bug>) -> Steward {
+impl PlacementDriver {
+    pub(super) fn new(
+        merger: Merger,
+        view: &View,
+        news: &News,
+        time: Time,
+        bug: Option<Bug>,
+    ) -> PlacementDriver {
         let due = Arc::new(Due::default());
         let notes = Arc::clone(&due);
         view.tell(move |group, _| notes.note(group));
@@ -150,19 +156,19 @@ impl Steward {
                 time,
                 ..Played::default()
             },
-            fleet: news.fleet.subscribe(),
+            node_list: news.node_list.subscribe(),
             placement: news.placement.subscribe(),
             due,
             merger,
             recent: Default::default(),
         };
-        Steward {
+        PlacementDriver {
             replicator: Rc::new(replicator),
             tasks: Vec::new(),
             tended: BTreeSet::new(),
             unsettled: BTreeMap::new(),
             known: None,
-            begun: Some(Begun::default()),
+            begun: Some(PlannerMemory::default()),
             heard: BTreeMap::new(),
             bug,
         }
@@ -215,12 +221,14 @@ impl Steward {
     fn plan(&mut self, wall: u64) {
         let (replicator, bug) = (Rc::clone(&self.replicator), self.bug);
         if replicator.view.leads(GroupId::META).is_none() {
-            self.begun = self.begun.take().map(|_| Begun::default());
+            self.begun = self.begun.take().map(|_| PlannerMemory::default());
         } else if let Some(mut begun) = self.begun.take() {
             self.tasks.push(Box::pin(async move {
-                if let Ok(picture) = picture(&replicator, bug).await {
+                if let Ok(cluster_state) = cluster_state(&replicator, bug).await {
                     let (client, now) = (replicator.client.clone(), replicator.local.now());
-                    let _ = Planner { client }.go_on(picture, &mut begun, (now, wall)).await;
+                    let _ = Planner { client }
+                        .go_on(cluster_state, &mut begun, (now, wall))
+                        .await;
                 }
                 Done::Planned(begun)
             }));
@@ -233,7 +241,7 @@ impl Steward {
             node,
             view,
             local,
-            fleet,
+            node_list,
             ..
         } = &*self.replicator;
         for (group, reply) in local.asked.take() {
@@ -241,20 +249,21 @@ impl Steward {
                 let _ = reply.send(status);
             }
         }
-        let fleet = fleet.borrow();
-        let records = fleet.news.iter().flat_map(|news| &news.nodes);
+        let node_list = node_list.borrow();
+        let records = node_list.news.iter().flat_map(|news| &news.nodes);
         let joined = records.filter(|record| record.state == NodeState::Joined);
         let joined: BTreeSet<NodeId> = joined.map(|record| record.member.node).collect();
         let others = &joined & &local.live();
         for group in view.led_here().into_iter().filter(|_| !joined.contains(node)) {
-            let heir = status(group).and_then(|status| heir(group, &status, &others));
-            let request = heir.map(|heir| (group, Request::Transfer(heir), oneshot::channel().0));
+            let successor = status(group).and_then(|status| successor(group, &status, &others));
+            let request =
+                successor.map(|successor| (group, Request::Transfer(successor), oneshot::channel().0));
             local.requests.borrow_mut().extend(request);
         }
     }
 
     /// An operator's order is weighed, and passed on. None: he cancels the oldest operation.
-    pub(super) fn order(&mut self, order: Option<Order>) {
+    pub(super) fn order(&mut self, order: Option<AdminRequest>) {
         let replicator = Rc::clone(&self.replicator);
         let taken = async move {
             if let Some(order) = order {
@@ -311,8 +320,8 @@ fn unanswered(why: &Failed) -> exit::Failure {
 impl Channel for Operator<'_> {
     type Error = exit::Failure;
 
-    async fn picture(&self) -> Result<Picture, exit::Failure> {
-        picture(self.0, None).await.map_err(|why| unanswered(&why))
+    async fn cluster_state(&self) -> Result<ClusterState, exit::Failure> {
+        cluster_state(self.0, None).await.map_err(|why| unanswered(&why))
     }
 
     async fn send(&self, command: &Command) -> Result<Option<Answer>, exit::Failure> {
@@ -322,7 +331,7 @@ impl Channel for Operator<'_> {
 }
 
 /// What a node knows when it decides. Ranges weigh the same: nobody asks how much they are used.
-async fn picture(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<Picture, Failed> {
+async fn cluster_state(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<ClusterState, Failed> {
     let client = &replicator.client;
     let (overview, placement) = (client.overview(0).await?, client.placement().await?);
     let (map, maintenance) = (client.map().await?, client.maintenance().await?);
@@ -342,20 +351,25 @@ async fn picture(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<Pi
         (member.node.0, node)
     };
     let nodes = overview.nodes.into_iter().map(node).collect();
-    let mut picture = compose(nodes, overview.meta.as_ref(), &map, placement);
-    picture.set_maintenance(maintenance, |_| 0);
-    Ok(picture)
+    let mut cluster_state = compose(nodes, overview.meta.as_ref(), &map, placement);
+    cluster_state.set_maintenance(maintenance, |_| 0);
+    Ok(cluster_state)
 }
 
 impl World {
-    pub(super) fn steward(&mut self, node: NodeId) -> Option<&mut Steward> {
-        self.node(node).router.as_mut()?.envoy.steward.as_mut()
+    pub(super) fn placement_driver(&mut self, node: NodeId) -> Option<&mut PlacementDriver> {
+        self.node(node)
+            .router
+            .as_mut()?
+            .meta_client
+            .placement_driver
+            .as_mut()
     }
 
     pub(super) fn look_later(&mut self, node: NodeId) {
-        if self.steward(node).is_some() {
+        if self.placement_driver(node).is_some() {
             let (at, life) = (self.now + self.rng.between(5, 80) * MS, self.node(node).life);
-            self.schedule.push(at, Happening::Look { node, life });
+            self.schedule.push(at, Happening::MultiGet { node, life });
         }
     }
 
@@ -367,26 +381,26 @@ impl World {
         self.look_later(node);
         let (now, links) = (self.now, self.links());
         let process = &mut self.nodes[at(node)];
-        let steward = process
+        let placement_driver = process
             .router
             .as_mut()
-            .and_then(|router| router.envoy.steward.as_mut());
-        let (Some(steward), Some(placement)) = (steward, &self.options.placement) else {
+            .and_then(|router| router.meta_client.placement_driver.as_mut());
+        let (Some(placement_driver), Some(placement)) = (placement_driver, &self.options.placement) else {
             return;
         };
         if process.paused_until > now {
             return;
         }
-        steward.listen(&links, now, placement.dead_after);
-        steward.tend();
-        steward.plan(process.clock.stamp(now).0);
-        let steward = process
+        placement_driver.listen(&links, now, placement.dead_after);
+        placement_driver.tend();
+        placement_driver.plan(process.clock.stamp(now).0);
+        let placement_driver = process
             .router
             .as_ref()
-            .and_then(|router| router.envoy.steward.as_ref());
+            .and_then(|router| router.meta_client.placement_driver.as_ref());
         let status = |group| process.seats[process.home(group)].worker.status(group);
-        steward.expect("just looked").show(status);
-        self.router(node).envoy.wake();
+        placement_driver.expect("just looked").show(status);
+        self.router(node).meta_client.wake();
         self.route(node);
     }
 
@@ -405,8 +419,8 @@ impl World {
     /// Tells a node's workers what its replicator wants. Not while some nodes are left out: it is settled who is needed then.
     pub(super) fn pass_requests(&mut self, node: NodeId) {
         let requests = self
-            .steward(node)
-            .map(|steward| steward.replicator.local.requests.take());
+            .placement_driver(node)
+            .map(|placement_driver| placement_driver.replicator.local.requests.take());
         for (group, request, reply) in requests.unwrap_or_default() {
             if let Phase::Core { .. } = self.phase {
                 let _ = reply.send(Outcome::Refused(Refusal::Stopping));
