@@ -9,6 +9,9 @@ struct Rule {
     forbidden: &'static [&'static str],
 }
 
+/// The crates that a deterministic crate must not use, because they do I/O or draw random numbers.
+const IMPURE: &[&str] = &["tokio", "quinn", "redb", "rustix", "rand", "fastrand"];
+
 const RULES: &[Rule] = &[
     Rule {
         folder: "raft-core",
@@ -32,8 +35,43 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folder: "node",
-        ours: &["multiraft", "transport-quic", "store-redb", "flotilla-client"],
+        ours: &[
+            "multiraft",
+            "transport-quic",
+            "store-redb",
+            "flotilla-client",
+            "flotilla-kv",
+            "flotilla-service",
+            "flotilla-resp",
+            "flotilla-meta",
+            "flotilla-placement",
+        ],
         forbidden: &["redb"],
+    },
+    Rule {
+        folder: "node/kv",
+        ours: &["multiraft"],
+        forbidden: IMPURE,
+    },
+    Rule {
+        folder: "node/service",
+        ours: &["multiraft", "flotilla-kv"],
+        forbidden: &["quinn", "redb", "axum"],
+    },
+    Rule {
+        folder: "node/resp",
+        ours: &["multiraft", "flotilla-kv", "flotilla-service"],
+        forbidden: &["quinn", "redb", "axum"],
+    },
+    Rule {
+        folder: "node/meta",
+        ours: &["multiraft", "flotilla-kv"],
+        forbidden: IMPURE,
+    },
+    Rule {
+        folder: "node/placement",
+        ours: &["multiraft", "flotilla-kv", "flotilla-meta"],
+        forbidden: IMPURE,
     },
     Rule {
         folder: "node/client",
@@ -49,6 +87,11 @@ const OURS: &[&str] = &[
     "store-redb",
     "flotilla",
     "flotilla-client",
+    "flotilla-kv",
+    "flotilla-service",
+    "flotilla-resp",
+    "flotilla-meta",
+    "flotilla-placement",
     "flotilla-tests",
 ];
 

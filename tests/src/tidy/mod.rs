@@ -1,7 +1,7 @@
 //! The rules of the repository that no compiler checks: who may import whom, module docs, words, function lengths.
 //! A rule that is not here, in clippy or in another test is a wish. Each rule is proved to fire in `proofs.rs`.
 
-mod layers;
+mod cycles;
 mod manifests;
 mod matrix;
 mod proofs;
@@ -9,6 +9,18 @@ mod scan;
 mod sources;
 
 use std::path::{Path, PathBuf};
+
+/// The crates whose modules must not import each other in a cycle.
+const CRATES_WITHOUT_CYCLES: &[&str] = &[
+    "multiraft",
+    "store-redb",
+    "node",
+    "node/kv",
+    "node/service",
+    "node/resp",
+    "node/meta",
+    "node/placement",
+];
 
 /// The workspace's root folder.
 fn root() -> PathBuf {
@@ -59,8 +71,19 @@ fn crates_import_only_what_the_architecture_allows() {
 }
 
 #[test]
-fn files_of_the_redis_gateway_use_only_layers_below_theirs() {
-    require_none("layers", layers::check(&root()));
+fn modules_do_not_import_each_other_in_a_cycle() {
+    let mut complaints = Vec::new();
+    for folder in CRATES_WITHOUT_CYCLES {
+        let src = root().join(folder).join("src");
+        let read = |path: PathBuf| {
+            let name = path.strip_prefix(&src).unwrap().display().to_string();
+            (name, std::fs::read_to_string(&path).unwrap())
+        };
+        let sources = files(&src, &[".rs"]).into_iter().map(read).collect();
+        let imports = cycles::check(&sources).into_iter();
+        complaints.extend(imports.map(|import| format!("{folder}: {import}")));
+    }
+    require_none("cycles", complaints);
 }
 
 #[test]

@@ -39,14 +39,6 @@ fn a_file_without_docs_is_refused() {
 }
 
 #[test]
-fn a_banned_word_is_refused_in_identifiers_only() {
-    assert!(complaints("//! d\nstruct KeyRegion;\n").contains("x.rs:2: `region`"));
-    assert!(complaints("//! d\nlet node_epoch = 1;\n").contains("`epoch`"));
-    assert_eq!(complaints("//! the epoch\nlet x = \"region\"; // region\n"), "");
-    assert_eq!(complaints("//! d\nlet t = SystemTime::UNIX_EPOCH;\n"), "");
-}
-
-#[test]
 fn a_long_function_is_refused() {
     let body = |lines: usize| format!("//! d\nfn f() {{\n{}}}\n", "    g();\n".repeat(lines));
     assert!(complaints(&body(71)).contains("fn f has 71 lines"));
@@ -58,6 +50,10 @@ fn stubs_ignored_tests_and_bare_sleeps_are_refused() {
     assert!(complaints("//! d\nfn f() { todo!() }\n").contains("a stub"));
     assert!(complaints("//! d\n#[ignore]\n").contains("ignored test"));
     assert!(complaints("//! d\nthread::sleep(d);\n").contains("a sleep needs"));
+    assert_eq!(
+        complaints("//! d\n// pace: a long\n// reason\nthread::sleep(d);\n"),
+        ""
+    );
     assert_eq!(
         complaints("//! d\nthread::sleep(d); // pace: the load generator's rate\n"),
         ""

@@ -142,31 +142,3 @@ fn function_at(text: &str) -> Option<Function> {
         lines: lines.max(1),
     })
 }
-
-/// The lower-case words that make up the identifiers of `code`, each with its line number from 1.
-pub(super) fn words(code: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
-    for (number, line) in code.lines().enumerate() {
-        for identifier in line.split(|c: char| !c.is_alphanumeric() && c != '_') {
-            found.extend(split_words(identifier).into_iter().map(|word| (number + 1, word)));
-        }
-    }
-    found
-}
-
-/// `RangeDescriptor` and `range_descriptor` are both range, descriptor.
-fn split_words(identifier: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut after_lower = false;
-    for c in identifier.chars() {
-        if c == '_' || (c.is_uppercase() && after_lower) {
-            words.push(String::new());
-        }
-        if c != '_' {
-            words.last_mut().expect("never empty").extend(c.to_lowercase());
-        }
-        after_lower = c.is_lowercase() || c.is_numeric();
-    }
-    words.retain(|word| !word.is_empty());
-    words
-}

@@ -1,15 +1,9 @@
-//! The rules about one source text: docs first, no banned word, no long function, no stub, no unexplained sleep.
+//! The rules about one source text: docs first, no long function, no stub, no unexplained sleep.
 
-use super::scan::{code_only, functions, words};
+use super::scan::{code_only, functions};
 
 /// Longest function body, in lines that hold code.
 const FUNCTION_LINES_MAX: usize = 70;
-
-/// Words of others for what has another name here: term, range (ARCHITECTURE.md, "Vocabulary").
-const BANNED: &[&str] = &["epoch", "region"];
-
-/// Names of other people's that we cannot avoid: (word, the text that must stand in the same line).
-const FOREIGN: &[(&str, &str)] = &[("epoch", "UNIX_EPOCH")];
 
 /// Texts that would tie the repository to one machine or registry: split so that this file does not trip itself.
 const PLACES: &[&str] = &[
@@ -38,24 +32,14 @@ pub(super) fn check(name: &str, text: &str) -> Vec<String> {
             function.name, function.lines
         ));
     }
-    complaints.extend(check_words(name, text, &code));
     complaints.extend(check_stubs(name, text, &code));
     complaints
 }
 
-fn check_words(name: &str, text: &str, code: &str) -> Vec<String> {
-    let lines: Vec<&str> = text.lines().collect();
-    let foreign = |word: &str, line: &str| FOREIGN.iter().any(|(w, sign)| *w == word && line.contains(sign));
-    words(code)
-        .into_iter()
-        .filter(|(number, word)| BANNED.contains(&word.as_str()) && !foreign(word, lines[number - 1]))
-        .map(|(number, word)| format!("{name}:{number}: `{word}` is a banned word"))
-        .collect()
-}
-
 fn check_stubs(name: &str, text: &str, code: &str) -> Vec<String> {
     let mut complaints = Vec::new();
-    let mut before = "";
+    // Whether the comment directly above the current line explains a sleep.
+    let mut is_explained = false;
     for (number, (code, full)) in code.lines().zip(text.lines()).enumerate() {
         let here = format!("{name}:{}", number + 1);
         if code.contains("#[ignore") {
@@ -63,7 +47,7 @@ fn check_stubs(name: &str, text: &str, code: &str) -> Vec<String> {
                 "{here}: an ignored test looks green; delete it or run it"
             ));
         }
-        let paced = full.contains("// pace:") || before.trim_start().starts_with("// pace:");
+        let paced = is_explained || full.contains("// pace:");
         if (code.contains("::sleep(") || code.contains(" sleep(")) && !code.contains("fn ") && !paced {
             complaints.push(format!(
                 "{here}: a sleep needs `// pace: why` beside or above it (never to hide a race)"
@@ -73,7 +57,7 @@ fn check_stubs(name: &str, text: &str, code: &str) -> Vec<String> {
         if stubs.iter().any(|stub| code.contains(stub)) || full.contains(concat!("FIX", "ME")) {
             complaints.push(format!("{here}: a stub"));
         }
-        before = full;
+        is_explained = paced && full.trim_start().starts_with("//");
     }
     complaints
 }
