@@ -4,7 +4,7 @@
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, Time};
-use super::members::NodeAction;
+use super::members::MembershipGoal;
 use super::options::Options;
 use super::placement_driver::{News, PlacementDriver};
 use super::placing::ZONE;
@@ -57,7 +57,7 @@ pub(super) struct MetaProxy {
     /// Since when it is there.
     visit: Option<(Nanos, Pending<()>)>,
     /// Changes of members that wait for ids.
-    wishes: Vec<(NodeAction, Pending<Range<u64>>)>,
+    wishes: Vec<(MembershipGoal, Pending<Range<u64>>)>,
     /// What is under way for ranges that merge, by the right one.
     merges: BTreeMap<GroupId, Pending<(), String>>,
     /// The ranges that have changed. As in the product, only such a change makes the leader look for a freeze.
@@ -231,7 +231,7 @@ impl MetaProxy {
     }
 
     /// This change needs ids that were never used, as many as it has newcomers.
-    pub(super) fn want(&mut self, wish: NodeAction, newcomers: u64) {
+    pub(super) fn want(&mut self, wish: MembershipGoal, newcomers: u64) {
         let desk = Arc::clone(&self.desk);
         let granted = async move { desk.client.grant(desk.node, newcomers).await };
         self.wishes.push((wish, Box::pin(granted)));

@@ -21,7 +21,7 @@ impl World {
         let rng = self.plan.rng();
         let drain = AdminRequest::Node {
             node: drained.0,
-            wish: NodeAction::Drain,
+            action: NodeAction::Drain,
         };
         let pair = match rng.below(4) {
             0 => [

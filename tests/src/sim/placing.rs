@@ -333,8 +333,8 @@ impl World {
     }
 }
 
-fn of_node(node: NodeId, wish: NodeAction) -> AdminRequest {
-    AdminRequest::Node { node: node.0, wish }
+fn of_node(node: NodeId, action: NodeAction) -> AdminRequest {
+    AdminRequest::Node { node: node.0, action }
 }
 
 fn of_range(group: GroupId, change: Change) -> AdminRequest {
