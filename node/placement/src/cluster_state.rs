@@ -1,4 +1,7 @@
-//! What is known when it is decided where replicas and leaders belong. Plain data; field order is the format in which it is sent.
+//! The cluster state, which is the input of every placement decision.
+//!
+//! Nodes send these types to the command line with postcard, so the order of the fields is part of the wire
+//! format.
 
 use flotilla_meta::fault::{self, Fault};
 use flotilla_meta::{NodeState, Operation, Settings};
@@ -6,31 +9,34 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The cluster, as somebody sees it.
+/// The nodes, ranges, operations and settings of the cluster, as one node sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// By id, also those that left.
+    /// All nodes by ID, including those that have left.
     pub nodes: BTreeMap<u64, Node>,
-    /// By id. Range 1 is the meta group, which has no keys.
+    /// All ranges by ID. Range 1 is the meta group, which has no keys.
     pub ranges: BTreeMap<u64, Range>,
-    /// Operations under way, at most one in a range.
+    /// The operations in flight. A range has at most one.
     pub running: Vec<Operation>,
-    /// How replicas are placed.
+    /// The placement rules and the balancer's settings.
     pub settings: Settings,
-    /// Why nothing may be moved now; empty: it may.
+    /// The reason why all moves are suspended, or an empty string if moves are allowed.
     pub hold: String,
-    /// How many replicas nodes say that they have, of those that answered. One that was removed counts until it knows.
+    /// The number of replicas on each node that sent a usage report. A removed replica counts until its node
+    /// learns of the removal.
     pub held: BTreeMap<u64, u64>,
-    /// Seconds of silence after which a node counts as lost.
+    /// The number of seconds for which a node must be unreachable to count as lost.
     pub dead_after: u64,
     /// The end of each announced maintenance in milliseconds since 1970, by node. An entry is in force until
     /// the scheduler removes it. Sent after the other fields: see [`ClusterState::encode`].
     #[serde(skip)]
     pub maintenance: BTreeMap<u64, u64>,
-    /// The meta group's clock, to which the ends in `maintenance` refer. It is 0 if no maintenance is announced.
+    /// The meta group's clock, to which the ends in `maintenance` refer. It is 0 if no maintenance is
+    /// announced.
     #[serde(skip)]
     pub meta_clock: u64,
-    /// A survey of the cluster's health, for the safety checks of orders (`redundancy::verdict`). It is not sent with the picture.
+    /// A survey of the cluster's health, for the safety checks of admin requests (`redundancy::verdict`). It
+    /// is not serialized with the other fields.
     #[serde(skip)]
     pub facts: Option<std::sync::Arc<crate::health::Facts>>,
 }
@@ -40,14 +46,14 @@ pub struct ClusterState {
 pub const NO_ANSWER: &str = "it does not answer";
 
 impl ClusterState {
-    /// Returns the bytes for the command line. Newer fields follow the original format, because older command
-    /// lines ignore trailing bytes.
+    /// Serializes the state for the command line. Newer fields follow the original format, because older
+    /// command lines ignore trailing bytes.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(&(self, &self.maintenance, self.meta_clock))
             .expect("plain data always has a byte form")
     }
 
-    /// Decodes the picture of a node of this or an older version. Returns `None` if the bytes are invalid.
+    /// Decodes the state sent by a node of this or an older version. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Option<ClusterState> {
         let (mut cluster_state, rest): (ClusterState, _) = postcard::take_from_bytes(bytes).ok()?;
         if !rest.is_empty() {
@@ -74,88 +80,90 @@ impl ClusterState {
     }
 }
 
-/// A node.
+/// The membership state, liveness, faults and labels of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// What is to become of it.
+    /// The node's membership state, such as joined, draining or leaving.
     pub state: NodeState,
-    /// Whether it is there.
+    /// Whether the node is reachable.
     pub health: Health,
-    /// Why it should lead nothing, besides its state: its disk or its clock; empty: it may.
+    /// A description of the faults, such as a slow disk or a wrong clock, that make the node unfit to lead
+    /// ranges. Empty if there are none.
     pub unfit: String,
-    /// By name.
+    /// The node's labels, as a map from name to value.
     pub labels: BTreeMap<String, String>,
 }
 
 impl Node {
-    /// Returns `true` if its disk is nearly full, so that it takes no new replica.
+    /// Returns `true` if the node's disk is nearly full, so that it accepts no new replicas.
     pub(crate) fn is_full(&self) -> bool {
         fault::parse(&self.unfit).any(|fault| fault == Fault::FullDisk)
     }
 }
 
-/// Whether a node is there.
+/// The liveness of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// There is a link to it.
+    /// There is a link to the node.
     Live,
-    /// Not heard for so many seconds. It may come back.
+    /// The node has been unreachable for this many seconds, and may come back.
     Silent(u64),
-    /// Silent for longer than `placement.dead_after`: its replicas are replaced.
+    /// The node has been unreachable for longer than `placement.dead_after`, so its replicas are replaced.
     Dead,
 }
 
-/// A range.
+/// The replicas, the leader and the load of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
-    /// As the meta group knows it.
+    /// The generation of the range's descriptor, as recorded in the meta group.
     pub generation: u64,
-    /// Nodes with a replica, in the order of their ids.
+    /// The IDs of the nodes that have a replica, in ascending order.
     pub homes: Vec<u64>,
-    /// The node that leads it, if one does.
+    /// The node that leads the range, if one is known.
     pub leader: Option<u64>,
-    /// Bytes of its keys and values, as far as they are known.
+    /// The size of the range's keys and values in bytes, or 0 if it is not known.
     pub bytes: u64,
-    /// Requests per second, averaged over the last seconds.
+    /// The moving average of the range's requests per second.
     pub requests: u64,
-    /// The range that begins where this one ends, if one does.
+    /// The ID of the next range in key order, if one starts exactly where this range ends.
     pub next: Option<u64>,
-    /// How often it was moved within the last hour only to balance.
+    /// The number of rebalancing moves of this range within the last hour. Repairs do not count.
     pub moves: u32,
-    /// Homes whose replicas do not vote, as its leader says.
+    /// The nodes whose replicas are learners, as reported by the range's leader.
     pub learners: Vec<u64>,
-    /// Homes whose replicas an audit has barred: they answer nothing.
+    /// The nodes whose replicas an audit has quarantined. Such a replica answers no requests.
     pub barred: Vec<u64>,
-    /// What the scheduler leaves undone for the moment.
+    /// The kinds of operations that the scheduler currently holds back for this range.
     pub rest: Rest,
 }
 
-/// A range is left alone for a while after something was tried: that may have failed for a reason that only its leader knows.
+/// The backoff state of a range. The scheduler leaves a range alone for a while after an operation, because
+/// the operation may have failed for a reason that only the range's leader knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rest {
-    /// Anything may be begun.
+    /// Any operation may start.
     #[default]
     None,
-    /// Only what must be.
+    /// Only repairs may start.
     FromBalancing,
-    /// Nothing.
+    /// No operation may start.
     FromAll,
 }
 
 impl Range {
-    /// Homes whose replicas vote.
+    /// Returns the nodes whose replicas are voters.
     pub(crate) fn voters(&self) -> impl Iterator<Item = u64> + Clone {
         let homes = self.homes.iter().copied();
         homes.filter(|home| !self.learners.contains(home))
     }
 }
 
-/// Whether the range's replica on the node is there.
+/// Returns `true` if `node` is live and its replica of `range` is not quarantined.
 pub(crate) fn answers(cluster_state: &ClusterState, range: &Range, node: u64) -> bool {
     is_up(cluster_state, node) && !range.barred.contains(&node)
 }
 
-/// Whether the node is there.
+/// Returns `true` if `node` is known and live.
 pub(crate) fn is_up(cluster_state: &ClusterState, node: u64) -> bool {
     let node = cluster_state.nodes.get(&node);
     node.is_some_and(|node| node.health == Health::Live)

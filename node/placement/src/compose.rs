@@ -2,12 +2,14 @@
 
 use crate::cluster_state::{ClusterState, Health, NO_ANSWER, Node, Range};
 use crate::usage::{AverageUsage, Usage};
+use crate::words::counted;
 use flotilla_meta::{KnownRange, Placement};
 use multiraft::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The picture of these nodes, and of what the meta group says. How much ranges are used is not in it yet.
+/// Builds a cluster state from `nodes` and the meta group's records. Call [`add_usage`] to add the size and
+/// load of the ranges.
 pub fn compose(
     nodes: BTreeMap<u64, Node>,
     meta: Option<&KnownRange>,
@@ -46,8 +48,9 @@ fn range_of(known: &KnownRange) -> Range {
     }
 }
 
-/// Why nothing may be moved: who hears only a few nodes may be the one who is cut off, or has just begun. Nodes that are gone and
-/// have no replica do not count: over the years they would become the most.
+/// Returns the reason to suspend all moves, or an empty string if a majority of the nodes is live. A node
+/// that reaches only a minority may itself be cut off, or may have just started. Unreachable nodes without
+/// replicas do not count, because over the years they would become the majority.
 pub(crate) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -> String {
     let homes: BTreeSet<&u64> = ranges.values().flat_map(|range| &range.homes).collect();
     let serving = nodes.iter().filter(|(_, node)| node.state.serves());
@@ -57,11 +60,14 @@ pub(crate) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -
     });
     match live * 2 > all {
         true => String::new(),
-        false => format!("only {live} of {all} nodes were heard lately, and most must be"),
+        false => format!(
+            "only {live} of {} responded recently, but a majority is required",
+            counted(all, "node")
+        ),
     }
 }
 
-/// Adds what the nodes tell.
+/// Adds the nodes' usage reports to `cluster_state`, and updates the moving averages in `usual`.
 pub fn add_usage(
     cluster_state: &mut ClusterState,
     usual: &mut BTreeMap<u64, AverageUsage>,

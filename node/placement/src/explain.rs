@@ -1,4 +1,7 @@
-//! Says why ranges are where they are, and what comes next. Nothing is decided here: it asks the functions that decide.
+//! Explains the placement of a range or the state of a node, for `flotilla range explain` and
+//! `flotilla node explain`.
+//!
+//! This module makes no decisions of its own. It calls the planner's functions and describes their results.
 
 use crate::cluster_state::{ClusterState, Health, Node};
 use crate::health::{RangeHealth, ReplicaState, Service, Verdict};
@@ -14,88 +17,88 @@ use multiraft::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Why a range is where it is.
+/// The explanation of a range's placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RangeStory {
-    /// Its id.
+    /// The range's ID.
     pub range: u64,
-    /// Replicas that it should have.
+    /// The number of replicas that the range should have.
     pub wanted: usize,
-    /// Replicas that are there and have caught up.
+    /// The number of replicas that are available and have caught up.
     pub live: usize,
-    /// The node that leads it, if one does.
+    /// The node that leads the range, if there is one.
     pub leader: Option<u64>,
-    /// Nodes with a replica, and what speaks for or against each.
+    /// The nodes that have a replica, each with an assessment of that placement.
     pub homes: Vec<Reason>,
-    /// All other nodes that did not leave, and why they have none.
+    /// All other nodes that have not left, each with the reason why it has no replica.
     pub others: Vec<Reason>,
-    /// What comes next.
+    /// The next thing that will happen to the range.
     pub next: Next,
 }
 
-/// What is to become of a node.
+/// The explanation of a node's state and load.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeStory {
-    /// Its id.
+    /// The node's ID.
     pub node: u64,
-    /// In words.
+    /// A sentence that says what will happen to the node and its replicas.
     pub outlook: String,
-    /// Replicas that it has.
+    /// The number of replicas on the node.
     pub replicas: usize,
-    /// Replicas that nodes have on the average that are to stay.
+    /// The average number of replicas per serving node.
     pub replicas_average: usize,
-    /// Ranges that it leads.
+    /// The number of ranges that the node leads.
     pub leaders: usize,
-    /// Ranges that nodes lead on the average that are to stay.
+    /// The average number of ranges led per serving node.
     pub leaders_average: usize,
-    /// What keeps it from leaving, if it is to: ranges with a replica on it, and what becomes of those.
+    /// The ranges that still have a replica on the node, if it is leaving. Empty for other nodes.
     pub kept_by: Vec<Kept>,
 }
 
-/// Something about a node.
+/// The reason why one node has, or does not have, a replica of a range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reason {
-    /// Which.
+    /// The node's ID.
     pub node: u64,
-    /// What speaks for or against it.
+    /// The reason, as text for the operator.
     pub why: String,
 }
 
-/// A range that still has a replica on a node that leaves.
+/// A range that still has a replica on a leaving node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Kept {
-    /// Which.
+    /// The range's ID.
     pub range: u64,
-    /// What comes next for it.
+    /// The next thing that will happen to the range.
     pub next: Next,
 }
 
-/// What comes next for a range.
+/// The next thing that will happen to a range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Next {
-    /// In one word.
+    /// The range's placement status.
     pub state: Outlook,
-    /// In sentences.
+    /// The explanation of the status, as text for the operator.
     pub why: String,
 }
 
-/// How a range stands.
+/// The placement status of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outlook {
-    /// Nothing is to be done.
+    /// The range needs no operation.
     Settled,
-    /// An operation is under way.
+    /// An operation is in flight.
     Running,
-    /// An operation begins within a second.
+    /// An operation is planned, and starts within a second.
     Planned,
-    /// Something is to be done once other operations have ended.
+    /// The range is waiting, for example for other operations to finish or for a replica to catch up.
     Waiting,
-    /// Something should be done and cannot.
+    /// The range needs an operation that cannot start.
     Blocked,
 }
 
-/// Why this range is where it is; None: there is none with this id.
+/// Explains the placement of a range. Returns `None` if there is no range with this ID.
 pub fn explain_range(cluster_state: &ClusterState, range: u64) -> Option<RangeStory> {
     let view = View::of(cluster_state);
     let at = view.planning.find(range)?;
@@ -116,7 +119,7 @@ pub fn explain_range(cluster_state: &ClusterState, range: u64) -> Option<RangeSt
     })
 }
 
-/// What is to become of this node; None: there is none with this id.
+/// Explains the state and load of a node. Returns `None` if there is no node with this ID.
 pub fn explain_node(cluster_state: &ClusterState, id: u64) -> Option<NodeStory> {
     let node = cluster_state.nodes.get(&id)?;
     let ranges = || cluster_state.ranges.values();
@@ -144,15 +147,15 @@ pub fn explain_node(cluster_state: &ClusterState, id: u64) -> Option<NodeStory> 
     })
 }
 
-/// The picture, and what follows from it.
+/// A cluster state together with the plan and the health verdict that are derived from it.
 struct View<'a> {
     cluster_state: &'a ClusterState,
     planning: PlanningState<'a>,
     plan: Plan,
     verdict: Verdict,
-    /// Steps of the plan, by range.
+    /// The index into `plan.steps` for each range that has a step.
     steps: BTreeMap<u64, usize>,
-    /// What blocks ranges.
+    /// The index into `plan.blocked` for each blocked range.
     blocked: BTreeMap<u64, usize>,
 }
 
@@ -175,7 +178,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the leader that the survey found, or else the last one that the meta group heard of.
+    /// Returns the leader that the health survey found or, without a survey, the last one reported to the
+    /// meta group.
     fn leader(&self, range: u64) -> Option<u64> {
         match self.cluster_state.facts {
             Some(_) => self.verdict.leader(range),
@@ -183,7 +187,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Says what an unhealthy range waits for. Returns `None` if it is healthy.
+    /// Describes what an unhealthy range is waiting for. Returns `None` if the range is healthy.
     fn trouble(&self, id: u64) -> Option<String> {
         let Some(health) = self.verdict.range(id) else {
             return Some("the range was split off or merged a moment ago".to_owned());
@@ -198,9 +202,9 @@ impl<'a> View<'a> {
             })
             .collect();
         match health.service {
-            _ if self.verdict.frozen.contains(&id) => {
-                Some("the range is frozen for a merge, and serves no keys until that ends".to_owned())
-            }
+            _ if self.verdict.frozen.contains(&id) => Some(
+                "the range is frozen for a merge, and serves no keys until the merge finishes".to_owned(),
+            ),
             Service::NoLeader => Some("the replicas have yet to elect a leader".to_owned()),
             Service::Unknown => Some("no leader has reported on the range: ask another node".to_owned()),
             _ if self.verdict.wrong_clocks.contains(&id) => {
@@ -210,7 +214,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Says why a replica in this state does not count, and what happens to it. Returns `None` if it counts.
+    /// Describes why a replica in this state is unavailable, and what will happen to it. Returns `None` if it
+    /// is available.
     fn absence(&self, node: u64, state: ReplicaState) -> Option<String> {
         let why = match state {
             ReplicaState::Current | ReplicaState::Unreported => return None,
@@ -218,7 +223,7 @@ impl<'a> View<'a> {
             ReplicaState::Snapshot => "waits for a snapshot",
             ReplicaState::Silent => "does not answer the leader",
             ReplicaState::CutOff => "is cut off from the leader",
-            ReplicaState::Barred => "is barred",
+            ReplicaState::Barred => "is quarantined",
             ReplicaState::Unconfirmed => "is not known to have caught up",
             ReplicaState::Down => {
                 let left = self
@@ -238,7 +243,7 @@ impl<'a> View<'a> {
         Some(why.to_owned())
     }
 
-    /// The step that is planned for the range.
+    /// Returns the step that is planned for the range, if there is one.
     fn step(&self, range: u64) -> Option<&Planned> {
         self.steps.get(&range).map(|step| &self.plan.steps[*step])
     }
@@ -254,7 +259,7 @@ impl<'a> View<'a> {
             let why = format!("{}. Now: {}", described(&operation.planned), operation.step);
             (Outlook::Running, why)
         } else if !self.cluster_state.hold.is_empty() {
-            let why = format!("nothing is moved now: {}", self.cluster_state.hold);
+            let why = format!("all moves are suspended: {}", self.cluster_state.hold);
             (Outlook::Blocked, why)
         } else if let Some(step) = moves {
             (Outlook::Planned, described(step))
@@ -266,13 +271,13 @@ impl<'a> View<'a> {
         Next { state, why }
     }
 
-    /// No replica moves next, and nothing is in the way.
+    /// Returns the status of a range that is not blocked and has no replica change running or planned.
     fn later(&self, at: usize) -> (Outlook, String) {
         let placed = &self.planning.ranges[at];
         let lacks = self.planning.wanted(at).saturating_sub(placed.homes.len());
         if let Ok(Some(need)) = need(&self.planning, at) {
             let why = because(&self.planning, &need);
-            let why = format!("{why}. Its turn comes when fewer others are on their way");
+            let why = format!("{why}. The repair starts when fewer moves are in flight");
             (Outlook::Waiting, why)
         } else if let Some(why) = self.trouble(placed.id) {
             (Outlook::Waiting, why)
@@ -280,17 +285,18 @@ impl<'a> View<'a> {
             (Outlook::Planned, described(step))
         } else if lacks > 0 {
             let lacks = words::count(lacks, "replica");
-            let why = format!("it lacks {lacks}: its leader adds them as soon as nodes can take them");
+            let why =
+                format!("the range lacks {lacks}: its leader adds replicas as soon as nodes can take them");
             (Outlook::Waiting, why)
         } else {
-            (Outlook::Settled, "nothing is to be done".to_owned())
+            (Outlook::Settled, "no change is needed".to_owned())
         }
     }
 
-    /// What speaks for or against a node that has a replica.
+    /// Assesses the placement of the range's replica on node `id`.
     fn why_here(&self, at: usize, id: u64) -> String {
         let Some(node) = self.cluster_state.nodes.get(&id) else {
-            return "it is unknown".to_owned();
+            return "the meta group does not know this node".to_owned();
         };
         let range = self.planning.ranges[at].id;
         let state = |health: &RangeHealth| health.states.get(&id).copied().filter(|_| health.has_leader());
@@ -303,39 +309,41 @@ impl<'a> View<'a> {
             true => "it leads the range; ",
             false => "",
         };
-        let site = self.planning.site(id).expect("all nodes have one");
+        let site = self.planning.site(id).expect("every node has a site");
         let why = match self.planning.nodes[site].flaw {
             Some(_) => obstacle(node, &self.cluster_state.settings).map(|why| format!("it {why}")),
             None if absence.is_some() => absence.map(|why| format!("its replica {why}")),
-            None if !is_live(self.cluster_state, id) => Some("it is silent, and may come back".to_owned()),
+            None if !is_live(self.cluster_state, id) => {
+                Some("it is unreachable, but may come back".to_owned())
+            }
             None if node.is_full() => {
-                Some("its disk is nearly full: give it space, or decommission it".to_owned())
+                Some("its disk is nearly full: free up space, or decommission the node".to_owned())
             }
             None => near(&self.planning, at, site, site),
         };
         format!(
             "{leads}{}",
-            why.unwrap_or_else(|| "it is as good as any".to_owned())
+            why.unwrap_or_else(|| "it satisfies the placement rules".to_owned())
         )
     }
 
-    /// Why a node has no replica of the range.
+    /// Explains why node `id` has no replica of the range.
     fn why_not(&self, at: usize, id: u64, node: &Node) -> String {
-        let site = self.planning.site(id).expect("all nodes have one");
+        let site = self.planning.site(id).expect("every node has a site");
         let placed = &self.planning.ranges[at];
         let step = self.step(placed.id);
         if let Some(why) = obstacle(node, &self.cluster_state.settings) {
             format!("it {why}")
         } else if placed.homes.contains(&site) {
-            "a replica is on its way to it".to_owned()
+            "a replica is moving to it".to_owned()
         } else if step.is_some_and(|step| step.node == NodeId(id)) {
-            "it gets one next".to_owned()
+            "it is the target of the next planned step".to_owned()
         } else {
             self.no_better(at, site)
         }
     }
 
-    /// A node that could have a replica, beside those that have one.
+    /// Explains why no replica of the range moves to node `to`, although that node is eligible.
     fn no_better(&self, at: usize, to: usize) -> String {
         let (planning, placed) = (&self.planning, &self.planning.ranges[at]);
         let (taker, homes) = (&planning.nodes[to], placed.homes.iter().copied());
@@ -349,7 +357,7 @@ impl<'a> View<'a> {
             is_worth_it(giver, &taker.replicas.weight, &placed.replica, &average)
         };
         let mut as_far = homes.filter(as_far).peekable();
-        // If the node's zone has a replica, the node could only take that one's place.
+        // If the node's zone already has a replica, the node could only replace that one.
         let zone = self.cluster_state.settings.spread.first().and_then(|name| {
             let value = taker.node.labels.get(name)?;
             let mut homes = placed.homes.iter().map(|home| &planning.nodes[*home]);
@@ -383,15 +391,15 @@ fn is_live(cluster_state: &ClusterState, node: u64) -> bool {
     node.is_some_and(|node| node.health == Health::Live)
 }
 
-/// An operation, and why.
+/// Describes an operation and its reason.
 fn described(step: &Planned) -> String {
     let node = step.node.0;
     let what = match step.kind {
         OperationKind::AddReplica => format!("node {node} gets a replica"),
-        OperationKind::RemoveReplica => format!("the replica on node {node} ends"),
+        OperationKind::RemoveReplica => format!("the replica on node {node} is removed"),
         OperationKind::MoveReplica { from } => format!("the replica on node {} moves to node {node}", from.0),
-        OperationKind::TransferLeader => format!("node {node} is to lead"),
-        OperationKind::MergeRange { into } => format!("its keys go to range {}", into.0),
+        OperationKind::TransferLeader => format!("leadership moves to node {node}"),
+        OperationKind::MergeRange { into } => format!("the range is merged into range {}", into.0),
         OperationKind::SplitRange => "the range is split".to_owned(),
     };
     format!("{what}: {}", step.reason)
@@ -401,29 +409,30 @@ fn outlook(cluster_state: &ClusterState, node: &Node, replicas: usize) -> String
     let left = words::count(replicas, "replica");
     match (node.state, node.health) {
         (NodeState::Leaving, _) if replicas == 0 => {
-            "it has no replicas any more, and may be switched off".to_owned()
+            "it has no replicas left, and can be shut down".to_owned()
         }
-        (NodeState::Leaving, _) => format!("it is leaving: {left} must go to other nodes first"),
+        (NodeState::Leaving, _) => format!("it is leaving: {left} must move to other nodes first"),
         (NodeState::Left, _) => "it has left the cluster, and cannot come back".to_owned(),
         (NodeState::Expected, _) => "it has not joined yet".to_owned(),
         (_, Health::Dead) if replicas == 0 => {
-            "it counts as lost, and has no replicas: `flotilla node replace` takes it out".to_owned()
+            "it counts as lost, and has no replicas: remove it with `flotilla node replace`".to_owned()
         }
-        (_, Health::Dead) => format!("it counts as lost: its {left} are replaced on other nodes"),
+        (_, Health::Dead) => format!("it counts as lost: its {left} will be replaced on other nodes"),
         (_, Health::Silent(seconds)) => {
-            format!("it has not been heard for {seconds} seconds: its replicas are replaced if it stays away")
+            format!(
+                "it has been unreachable for {seconds} s: its replicas are replaced if it does not come back"
+            )
         }
         _ if lacks(node, &cluster_state.settings).is_some() => {
             match obstacle(node, &cluster_state.settings) {
-                Some(why) => format!("its {left} go to other nodes: it {why}"),
-                None => "its replicas go to other nodes".to_owned(),
+                Some(why) => format!("its {left} will move to other nodes, because it {why}"),
+                None => "its replicas will move to other nodes".to_owned(),
             }
         }
         _ => match obstacle(node, &cluster_state.settings) {
-            Some(why) => format!("it keeps its replicas and gets no others: it {why}"),
-            None => {
-                "it stays, and has as many replicas and leaders as the rules and the load give it".to_owned()
-            }
+            Some(why) => format!("it keeps its replicas but gets no new ones, because it {why}"),
+            None => "it stays, and gets replicas and leaders according to the placement rules and the load"
+                .to_owned(),
         },
     }
 }

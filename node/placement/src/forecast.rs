@@ -1,13 +1,16 @@
-//! What would come of a picture if nothing else happened: plan after plan, each taken as done.
+//! Predicts the result of the scheduler's work by applying plan after plan, assuming that nothing else
+//! changes.
 
 use crate::cluster_state::{ClusterState, Range};
 use crate::plan::{Blocked, plan};
 use crate::planning::change;
 use flotilla_meta::{OperationKind, Planned};
 
-/// Steps in the order in which they would be begun, at most so many; how it would be after them; and what could not be done.
+/// Returns up to `most` steps in the order in which they would start, the cluster state after them, and the
+/// ranges that remain blocked.
 ///
-/// Replicas that ranges merely lack are not among them: leaders of ranges add those by themselves.
+/// The steps do not add replicas to ranges that simply have too few, because the leaders of those ranges add
+/// them.
 pub fn forecast(cluster_state: &ClusterState, most: usize) -> (Vec<Planned>, ClusterState, Vec<Blocked>) {
     let mut then = cluster_state.clone();
     for operation in std::mem::take(&mut then.running) {
@@ -27,7 +30,7 @@ pub fn forecast(cluster_state: &ClusterState, most: usize) -> (Vec<Planned>, Clu
     }
 }
 
-/// The operation was carried out.
+/// Updates `cluster_state` as if `step` had completed. `balances` is `true` if the step is not a repair.
 fn done(cluster_state: &mut ClusterState, step: &Planned, balances: bool) {
     let Some(range) = cluster_state.ranges.get_mut(&step.group.0) else {
         return;
@@ -39,7 +42,7 @@ fn done(cluster_state: &mut ClusterState, step: &Planned, balances: bool) {
     change(homes, leader, (comes, goes), leads);
     range.homes.sort_unstable();
     range.barred.retain(|home| range.homes.contains(home));
-    // A learner votes in the place of a voter that goes.
+    // If a voter is removed without a replacement, a learner is promoted.
     if comes.is_none() && goes.is_some_and(|node| !range.learners.contains(&node)) {
         range.learners.pop();
     }

@@ -1,7 +1,8 @@
-//! The verdict on the health of the cluster.
+//! Judges the health of the cluster.
 //!
-//! [`judge`] turns the [`Facts`] of a survey (`admin/survey.rs`) into a [`Verdict`]. `status`, `node stats`, `node safe-to-stop`, the safety
-//! checks of orders, `range explain`, `/readyz`, the page and the metrics all read that verdict. Nothing here repairs anything.
+//! [`judge`] turns the [`Facts`] of a survey (`node/src/admin/survey.rs`) into a [`Verdict`]. `status`,
+//! `node stats`, `node safe-to-stop`, the safety checks of admin requests, `range explain`, `/readyz`, the
+//! status page and the metrics all read that verdict. This module only reports, and never repairs anything.
 
 mod facts;
 #[cfg(feature = "fuzzing")]

@@ -1,10 +1,44 @@
-//! Where replicas and leaders belong: decided by whoever leads the meta group, carried out by the leaders of the ranges
-//! (`ranges/replicate.rs`).
+//! Decides which nodes hold the replicas of each range and which replica leads it, checks admin requests, and
+//! judges the health of the cluster.
 //!
-//! `plan`, `orders` and `explain` are pure functions of a [`ClusterState`]. The command line asks any node for the picture and calls the same
-//! functions, so that a dry run, an explanation and what is done cannot differ.
+//! # How placement works
 //!
-//! Replicas that a range lacks are no matter of this room: the range's own leader adds them, without waiting for anybody.
+//! The scheduler (`node/src/scheduler.rs`) runs on the leader of the meta group. In each round, it builds a
+//! [`ClusterState`] from the meta group's records and the nodes' usage reports, and passes it to the
+//! [`planner`]. The planner computes a [`Plan`] and records each step as an operation in the meta group. The
+//! leader of the affected range then carries out the operation, one membership change at a time (see
+//! [`steps`]). Operations are replicated, so they survive a change of either leader.
+//!
+//! A plan puts repairs first. It replaces replicas that are lost, quarantined, on a leaving node or in breach
+//! of the placement rules, and it removes surplus replicas. Only then does it rebalance replicas and leaders.
+//! The plan does not add replicas to a range that simply has too few. The range's own leader adds those,
+//! without waiting for the scheduler.
+//!
+//! Planning, the checks of admin requests and the explanations are pure functions of a [`ClusterState`]. The
+//! command line fetches that state from any node and calls the same functions. So for the same state, a dry
+//! run, an explanation and the real decision cannot differ.
+//!
+//! # Modules
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | [`cluster_state`] | The input of every decision: nodes, ranges, operations and settings. |
+//! | [`compose`], [`usage`] | Build that input from the meta group's records and the nodes' reports. |
+//! | [`mod@plan`] | Chooses the next repairs and rebalancing steps. |
+//! | `planning`, `score` | The working state of one plan, and the arithmetic of load and spread. |
+//! | `replica_count` | The number of replicas that a group should have. |
+//! | `merge` | Chooses small, idle ranges to merge. |
+//! | [`planner`] | Runs one round of the scheduler, with backoff and cleanup. |
+//! | [`steps`] | Turns an operation into Raft membership changes. |
+//! | [`orders`] | Checks and submits admin requests, such as a drain or a manual move. |
+//! | [`explain`], `forecast` | Explain the current placement, and predict the result of all plans. |
+//! | [`health`], [`redundancy`] | Judge whether ranges serve, and which nodes may stop. |
+//! | `lost`, [`words`] | Advice and formatting for messages. |
+//!
+//! # Terms
+//!
+//! A *home* of a range is a node that has one of its replicas. A *barred* replica is one that an audit has
+//! quarantined. A node is *lost* once it has been unreachable for `placement.dead_after`.
 
 pub mod cluster_state;
 pub mod compose;

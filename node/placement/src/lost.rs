@@ -1,5 +1,5 @@
-//! Advice for ranges that still have a replica on a node that `flotilla debug recover` declared lost. Such a node must never be started
-//! again, so the usual advice for a node that is down would be wrong.
+//! Advice for ranges that still have a replica on a node that `flotilla debug recover` declared lost. Such a
+//! node must never be started again, so the usual advice for a node that is down would be wrong.
 
 use crate::cluster_state::{ClusterState, Health, Node};
 use crate::words;
@@ -13,7 +13,8 @@ impl Node {
     }
 }
 
-/// Returns the advice for ranges with replicas on these nodes, or `None` if none of the nodes was declared lost.
+/// Returns the advice for ranges with replicas on these nodes, or `None` if none of the nodes was declared
+/// lost.
 pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Option<String> {
     let (mut lost, mut down) = (BTreeSet::new(), BTreeSet::new());
     for (id, node) in homes {
@@ -36,7 +37,8 @@ pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Op
     })
 }
 
-/// Returns the advice for these ranges, or `usual` if none of them has a replica on a node that was declared lost.
+/// Returns the advice for these ranges, or `usual` if none of them has a replica on a node that was declared
+/// lost.
 pub(crate) fn advice_or(cluster_state: &ClusterState, ranges: &[u64], usual: &str) -> String {
     let ranges = ranges.iter().filter_map(|id| cluster_state.ranges.get(id));
     let homes = ranges.flat_map(|range| &range.homes);
@@ -73,7 +75,7 @@ mod tests {
                 |cluster_state: &ClusterState, order| weigh(cluster_state, &order).unwrap_err().hint.unwrap();
             let order = |node, action| AdminRequest::Node { node, action };
             assert!(hint(&cluster_state, order(2, NodeAction::Drain)).contains("declared node 1 lost"));
-            assert!(hint(&cluster_state, order(1, NodeAction::Stay)).contains("unused id"));
+            assert!(hint(&cluster_state, order(1, NodeAction::Stay)).contains("unused ID"));
 
             let mut cluster_state = cluster(7, 3); // range 5 is on nodes 1, 6 and 7
             declare_lost(&mut cluster_state, 1, health);

@@ -1,5 +1,7 @@
-//! Which neighbours become one range again: those that hold little and are hardly used, for long. A cluster keeps as many ranges as it
-//! began with, and some for each node: they are there to spread the load that comes.
+//! Chooses adjacent ranges to merge once they have been small and nearly idle for ten minutes.
+//!
+//! A cluster keeps at least the number of ranges in its settings, which defaults to its initial number, and
+//! at least `PER_NODE` for each node. These ranges are needed to spread future load.
 
 use crate::cluster_state::{ClusterState, Range};
 use flotilla_meta::{OperationKind, Planned};
@@ -7,21 +9,23 @@ use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Two ranges merge that hold no more together, and take no more requests per second. A range is split when it holds or takes many times as
-/// much, so none is split and merged to and fro.
+/// The maximum combined size (`BYTES_MAX`) and requests per second (`REQUESTS_MAX`) of two ranges that are
+/// merged. The thresholds for a split are many times higher, so ranges are not split and merged repeatedly.
 const BYTES_MAX: u64 = 16 << 20;
 const REQUESTS_MAX: u64 = 10;
-/// For so long.
+/// The time for which two ranges must stay small and idle before they are merged.
 const COLD: Duration = Duration::from_secs(600);
-/// Ranges that are kept for each node.
+/// The minimum number of ranges to keep for each serving node.
 const PER_NODE: usize = 8;
 
-/// Since when neighbours could merge, by the left one.
+/// The candidates for a merge. Maps each left range to its right neighbour and the time since which both have
+/// been small and idle.
 #[derive(Debug, Default)]
 pub(crate) struct Cold(BTreeMap<u64, (u64, Instant)>);
 
 impl Cold {
-    /// The next merge, if one is due. Call it with every picture.
+    /// Updates the candidates, and returns the next merge if one is due. Call this with every new cluster
+    /// state.
     pub(crate) fn next(&mut self, cluster_state: &ClusterState, now: Instant) -> Option<Planned> {
         let could: BTreeMap<u64, u64> = candidates(cluster_state).collect();
         self.0.retain(|left, (right, _)| could.get(left) == Some(right));
@@ -37,13 +41,14 @@ impl Cold {
         let due = self.0.iter().filter(|(_, (_, since))| now >= *since + COLD);
         let size = |(left, (right, _)): &(&u64, &(u64, Instant))| bytes(cluster_state, **left, *right);
         let (&left, &(right, _)) = due.min_by_key(size)?;
-        // Each attempt holds up the keys of the right one: if this one fails, the next is not made soon.
+        // Each attempt blocks the keys of the right range. Restart the timer, so that a failed merge is not
+        // retried soon.
         self.0.insert(left, (right, now));
         Some(merge(cluster_state, left, right))
     }
 }
 
-/// All ranges with keys.
+/// Returns the number of ranges, without the meta group.
 pub(crate) fn count(cluster_state: &ClusterState) -> usize {
     let ranges = cluster_state.ranges.keys();
     ranges.filter(|id| GroupId(**id) != GroupId::META).count()
@@ -53,7 +58,7 @@ fn bytes(cluster_state: &ClusterState, left: u64, right: u64) -> u64 {
     cluster_state.ranges[&left].bytes + cluster_state.ranges[&right].bytes
 }
 
-/// Neighbours that hold little, and are hardly used.
+/// Returns the pairs of adjacent ranges that are small and nearly idle, and that both have a leader.
 fn candidates(cluster_state: &ClusterState) -> impl Iterator<Item = (u64, u64)> {
     let right_of = |range: &Range| Some((range.next?, cluster_state.ranges.get(&range.next?)?));
     let pairs = cluster_state
@@ -77,7 +82,7 @@ fn merge(cluster_state: &ClusterState, left: u64, right: u64) -> Planned {
         node: NodeId(range.leader.unwrap_or(range.homes[0])),
         inputs: format!("ranges {left} and {right} hold {kib} KiB together; there are {count} ranges"),
         reason: format!(
-            "neighbours that hold little and were hardly used for {} minutes",
+            "the adjacent ranges have been small and nearly idle for {} minutes",
             COLD.as_secs() / 60
         ),
     }
@@ -88,7 +93,7 @@ mod tests {
     use super::*;
     use crate::tests::{cluster, with_equal};
 
-    /// So many ranges in a row, all small and cold.
+    /// Returns a cluster with `count` adjacent ranges that are all small and idle.
     fn small(count: usize) -> ClusterState {
         let mut cluster_state = with_equal(cluster(&["a", "b", "c"]), count);
         cluster_state.settings.ranges = 16;

@@ -1,5 +1,9 @@
-//! Checks an operator's order against the picture, so that a dry run and the order itself are refused alike.
-//! `submit.rs` then sends the order with the condition that the checked state still holds.
+//! Checks admin requests, such as a drain, a manual move or a change of the placement rules.
+//!
+//! [`weigh`] checks a request against a cluster state, and returns either the command for the meta group or
+//! the reason for refusing it. A dry run and the real request both use it, so they are refused for the same
+//! reasons. [`submit()`] then sends the command with the condition that the checked state still holds, so two
+//! concurrent requests cannot do together what neither may do after the other.
 
 mod conditions;
 mod error;
@@ -25,74 +29,75 @@ pub use rules::Rules;
 pub use submit::{Channel, Submitted, operation_of, submit};
 pub use unconditional::Baseline;
 
-/// Nodes or ranges that a sentence names.
+/// The maximum number of reasons that one message lists.
 const NAMED_MAX: usize = 8;
-/// Why it is done, as the journal has it.
+/// The reason that the journal records for a change that an operator requested.
 const BY_HAND: &str = "ordered by an operator";
 
-/// What an operator wants.
+/// A change that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminRequest {
-    /// Replicas or the leader of a range move.
+    /// Changes the replicas or the leader of a range, or merges it with its neighbour.
     Range {
-        /// Its id.
+        /// The range's ID.
         range: u64,
-        /// Only if it is still of this generation.
+        /// If set, the request is refused unless the range still has this generation.
         generation: Option<u64>,
-        /// What moves.
+        /// The change to make.
         change: Change,
     },
-    /// Something is to become of a node.
+    /// Changes the membership state of a node.
     Node {
-        /// Its id.
+        /// The node's ID.
         node: u64,
-        /// What.
+        /// The action to take on the node.
         action: NodeAction,
     },
     /// Drains a node for a limited time, during which its replicas are not replaced.
     Maintain {
         /// The node's ID.
         node: u64,
-        /// The duration from now on.
+        /// The length of the maintenance, counted from now.
         duration: Duration,
     },
-    /// Labels of a node.
+    /// Sets or removes labels of a node.
     Label {
-        /// Its id.
+        /// The node's ID.
         node: u64,
-        /// By name; None: what the node says itself counts again.
+        /// The new values by label name. `None` removes the operator's value, so that the node's own
+        /// configuration applies again.
         labels: BTreeMap<String, Option<String>>,
     },
-    /// How replicas are placed, and whether they are moved to balance.
+    /// Changes the placement rules, or pauses or resumes balancing.
     Rules(Rules),
 }
 
-/// What moves in a range. Where no node is named, the best one is chosen.
+/// A change to one range. If `to` is `None`, the best target node is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// One replica more.
+    /// Adds a replica.
     Add {
-        /// On this node.
+        /// The node that gets the replica.
         to: Option<u64>,
     },
-    /// One replica less.
+    /// Removes a replica.
     Remove {
-        /// The one on this node.
+        /// The node whose replica is removed.
         from: u64,
     },
-    /// A replica goes to another node.
+    /// Moves a replica to another node.
     Move {
-        /// From this one.
+        /// The node that has the replica.
         from: u64,
-        /// To this one.
+        /// The node that gets the replica.
         to: Option<u64>,
     },
-    /// Another replica leads.
+    /// Transfers leadership to another replica.
     Lead {
-        /// The one on this node.
+        /// The node that becomes the leader.
         to: Option<u64>,
     },
-    /// The range takes the keys of its right neighbour, which ends.
+    /// Merges the next range in key order into this range.
     Merge,
     /// Merges the right neighbour into the range, but only if the neighbour is still this one.
     MergeWith {
@@ -101,27 +106,27 @@ pub enum Change {
     },
 }
 
-/// What is to become of a node.
+/// A change to the membership state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeAction {
-    /// It leads nothing, so that it can be stopped for a while.
+    /// Transfers all leadership away from the node, so that it can be stopped for a while.
     Drain,
-    /// It leads again.
+    /// Ends a drain, so that the node may lead ranges again.
     Undrain,
-    /// Its replicas go to other nodes, and it leaves for good.
+    /// Moves the node's replicas to other nodes, and then removes it from the cluster permanently.
     Decommission,
-    /// It does not leave after all.
+    /// Cancels a decommission.
     Stay,
-    /// It is down, and leaves without being waited for.
+    /// Removes a node that is down, without waiting for it to return or to count as lost.
     Replace,
 }
 
-/// What comes of an order that is not refused.
+/// The result of an admin request that passed its checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// For the meta group; None: it is so already.
+    /// The command for the meta group, or `None` if the cluster is already in the requested state.
     pub command: Option<Command>,
-    /// What will happen, in words.
+    /// A description of the effect, for the operator.
     pub says: String,
 }
 
@@ -138,7 +143,11 @@ impl Decision {
     }
 }
 
-/// What an order leads to, or why it is refused and what to do about that.
+/// Checks an admin request against `cluster_state`, and returns the command that carries it out.
+///
+/// # Errors
+///
+/// Fails if the request is invalid or unsafe. The error gives the reason, and often a hint for the operator.
 pub fn weigh(cluster_state: &ClusterState, order: &AdminRequest) -> Result<Decision, AdminError> {
     match order {
         AdminRequest::Range {
@@ -153,7 +162,7 @@ pub fn weigh(cluster_state: &ClusterState, order: &AdminRequest) -> Result<Decis
     }
 }
 
-/// What puts it into the journal that an order was refused.
+/// Returns the command that records a refused admin request in the journal.
 pub fn refusal(cluster_state: &ClusterState, order: &AdminRequest, why: &AdminError) -> Command {
     let to = |node: &Option<u64>| node.map_or("the best node".to_owned(), |node| format!("node {node}"));
     let (kind, what) = match order {
@@ -174,10 +183,10 @@ pub fn refusal(cluster_state: &ClusterState, order: &AdminRequest, why: &AdminEr
         AdminRequest::Maintain { node, .. } => {
             (JournalKind::Node, format!("node {node}: drain for maintenance"))
         }
-        AdminRequest::Label { node, .. } => (JournalKind::Node, format!("node {node}: other labels")),
+        AdminRequest::Label { node, .. } => (JournalKind::Node, format!("node {node}: change labels")),
         AdminRequest::Rules(_) => (
             JournalKind::Settings,
-            format!("other rules than {}", cluster_state.settings),
+            format!("change the placement rules from {}", cluster_state.settings),
         ),
     };
     let up = cluster_state
@@ -188,12 +197,13 @@ pub fn refusal(cluster_state: &ClusterState, order: &AdminRequest, why: &AdminEr
     let hint = why.hint.as_ref().map(|hint| format!("; {hint}"));
     Command::Decline {
         kind,
-        inputs: words::cut(format!("{what}, {BY_HAND}; heard: {}", words::nodes(up))),
+        inputs: words::cut(format!("{what}, {BY_HAND}; reachable: {}", words::nodes(up))),
         reason: words::cut(why.message.clone() + &hint.unwrap_or_default()),
     }
 }
 
-/// The picture as it is once the meta group has done this, as far as nodes and rules go.
+/// Returns the cluster state after the meta group has applied `command`. Only changes to nodes and settings
+/// are applied.
 pub fn after(cluster_state: &ClusterState, command: &Command) -> ClusterState {
     let mut then = cluster_state.clone();
     match command {
@@ -219,7 +229,8 @@ pub fn after(cluster_state: &ClusterState, command: &Command) -> ClusterState {
     then
 }
 
-/// What the node says itself is not known here: a label that is taken back is gone.
+/// Applies label changes to `node`. A removed label is simply dropped, because the value from the node's own
+/// configuration is not known here.
 fn relabel(node: &mut Node, labels: &BTreeMap<String, Option<String>>) {
     for (name, value) in labels {
         match value {
@@ -229,7 +240,7 @@ fn relabel(node: &mut Node, labels: &BTreeMap<String, Option<String>>) {
     }
 }
 
-/// Replicas that a range should have, in a cluster with as many nodes.
+/// Returns the number of replicas that `range` should have if there are enough nodes.
 pub(crate) fn wanted(cluster_state: &ClusterState, range: u64) -> usize {
     let rule = usize::from(cluster_state.settings.replicas);
     let serving = cluster_state.nodes.values().filter(|node| node.state.serves());
@@ -241,12 +252,12 @@ pub(crate) fn wanted(cluster_state: &ClusterState, range: u64) -> usize {
     }
 }
 
-/// Whether so many of a range's replicas can decide without the others.
+/// Returns `true` if `count` replicas are a majority of `of` replicas.
 pub fn is_majority(count: usize, of: usize) -> bool {
     count * 2 > of
 }
 
-/// Whether the node's disk is nearly full.
+/// Returns `true` if the node's disk is nearly full.
 pub(crate) fn is_full(cluster_state: &ClusterState, node: u64) -> bool {
     cluster_state.nodes.get(&node).is_some_and(Node::is_full)
 }
@@ -267,30 +278,31 @@ fn conflict(why: impl Into<String>) -> AdminError {
     AdminError::new(ErrorKind::Conflict, why)
 }
 
-/// A node of the cluster that did not leave.
+/// Returns the node with this ID, or an error if it is unknown or has left the cluster.
 fn known(cluster_state: &ClusterState, id: u64) -> Result<&Node, AdminError> {
     match cluster_state.nodes.get(&id) {
         None => Err(
             AdminError::new(ErrorKind::NotFound, format!("there is no node {id}"))
-                .hint("`flotilla node ls` lists them"),
+                .hint("`flotilla node ls` lists the nodes"),
         ),
         Some(node) if node.state == NodeState::Left => Err(conflict(Refused::Left { node: id }.to_string())),
         Some(node) => Ok(node),
     }
 }
 
-/// Who hears few nodes cannot judge what is safe.
+/// Refuses a request while moves are suspended. A node that reaches only a minority of the cluster cannot
+/// judge what is safe.
 fn check_view(cluster_state: &ClusterState) -> Result<(), AdminError> {
     match &cluster_state.hold[..] {
         "" => Ok(()),
         hold => Err(
-            AdminError::new(ErrorKind::NotHealthy, format!("nothing is moved now: {hold}"))
+            AdminError::new(ErrorKind::NotHealthy, format!("all moves are suspended: {hold}"))
                 .hint("try again in a moment, or ask another node with --endpoints"),
         ),
     }
 }
 
-/// Why a node can have no replicas; None: it can.
+/// Returns the reason why the node cannot hold replicas, or `None` if it can.
 fn obstacle(settings: &Settings, id: u64, node: &Node) -> Option<String> {
     let why = match node.state {
         NodeState::Expected => "has not joined yet".to_owned(),
@@ -306,7 +318,7 @@ fn obstacle(settings: &Settings, id: u64, node: &Node) -> Option<String> {
     Some(format!("node {id} {why}"))
 }
 
-/// Refuses what leaves fewer nodes for replicas than a range has.
+/// Refuses a change from `now` to `then` that leaves fewer eligible nodes than a range needs replicas.
 fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError> {
     let rule = usize::from(then.settings.replicas);
     let data = now.ranges.iter().filter(|(id, _)| GroupId(**id) != GroupId::META);
@@ -330,7 +342,7 @@ fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError>
     if hosts >= needed {
         return Ok(());
     }
-    // The node that this order would take out is not leaving, because the order is refused.
+    // Do not list the node that this request would remove as leaving, because the request is refused.
     let others = unfit
         .into_iter()
         .filter(|(id, node)| now.nodes[*id].state == node.state);
@@ -344,16 +356,17 @@ fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError>
     );
     let hint = match then.settings.require.is_empty() {
         true => {
-            "add a node first (`flotilla start --join`), or have fewer replicas (`flotilla balance rules --replicas`)"
+            "add a node first (`flotilla start --join`), or lower the replica count (`flotilla balance \
+             rules --replicas`)"
         }
         false => {
-            "give more nodes the required labels (`flotilla node label`), or add a node first that has them"
+            "give more nodes the required labels (`flotilla node label`), or first add a node that has them"
         }
     };
     Err(conflict(why + &aside(&obstacles)).hint(hint))
 }
 
-/// Reasons in parentheses, if there are any.
+/// Formats the first few `reasons` in parentheses. Returns an empty string if there are none.
 fn aside(reasons: &[String]) -> String {
     match reasons {
         [] => String::new(),

@@ -1,7 +1,8 @@
-//! Decides what is moved next: first what must be (`repair.rs`), then what evens out the load (`even.rs`).
+//! Chooses the next operations: first repairs (`plan/repair.rs`), then rebalancing (`plan/even.rs`).
 //!
-//! *A majority is never at stake.* A live replica goes only when another live node takes its place, or when the range has more than it
-//! should and all are there. A range without a majority cannot change at all, and is reported.
+//! *A plan never puts a majority at risk.* A live replica is removed only if another live node replaces it,
+//! or if the range can spare it and all its other replicas are available. A range without a majority cannot
+//! change at all, and is reported as blocked.
 
 pub(crate) mod even;
 pub(crate) mod repair;
@@ -12,27 +13,28 @@ use crate::words;
 use flotilla_meta::Planned;
 use serde::Serialize;
 
-/// What should be begun now.
+/// The operations that should start now, and the ranges that are blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Plan {
-    /// Operations, the most urgent first.
+    /// The operations to start, the most urgent first.
     pub steps: Vec<Planned>,
-    /// So many of them, the first ones, must be. The others only balance: replicas that they move count as `Range::moves`.
+    /// The number of repairs at the start of `steps`. The remaining steps only rebalance, and their replica
+    /// moves count towards `Range::moves`.
     pub repairs: usize,
-    /// What should be done and cannot.
+    /// The ranges that need an operation which cannot start.
     pub blocked: Vec<Blocked>,
 }
 
-/// A range for which something should be done and cannot.
+/// A range that needs an operation which cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Blocked {
-    /// The range.
+    /// The range's ID.
     pub range: u64,
-    /// What, and why not.
+    /// A message that says what the range needs and what prevents it.
     pub why: String,
 }
 
-/// The next operations, from nothing but the picture.
+/// Returns the operations that should start next. The result depends only on `cluster_state`.
 pub fn plan(cluster_state: &ClusterState) -> Plan {
     let mut plan = Plan::default();
     if !cluster_state.hold.is_empty() {
@@ -51,7 +53,8 @@ pub fn plan(cluster_state: &ClusterState) -> Plan {
 }
 
 impl Plan {
-    /// Adds a step, with what was known and why.
+    /// Adds `step` to the plan and applies it to `planning`. `inputs` and `reason` describe the decision for
+    /// the journal.
     pub(crate) fn begin(
         &mut self,
         planning: &mut PlanningState<'_>,

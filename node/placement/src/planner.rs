@@ -1,5 +1,11 @@
-//! Begins what the plan says, on the node that leads the meta group. It keeps nothing that another leader would need: the next one plans
-//! from the same map and the same operations.
+//! Runs the rounds of the scheduler on the leader of the meta group.
+//!
+//! A round fails operations that cannot succeed, completes decommissions, ends expired maintenance, and then
+//! starts the steps of a new plan. If the plan is empty, it may start a merge. The task that runs the rounds
+//! is in `node/src/scheduler.rs`.
+//!
+//! The planner keeps no state that another leader would need. After a failover, the new leader plans from the
+//! same range map and the same operations.
 
 use crate::cluster_state::{ClusterState, Health, Rest};
 use crate::merge::{Cold, count};
@@ -15,17 +21,21 @@ use std::time::{Duration, Instant};
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::balance::scheduler";
 
-/// An operation of which nothing was heard for so long is given up: whoever leads its range tells of it more often.
+/// The time without a progress report after which an operation is marked as failed. The leader of its range
+/// normally reports more often.
 const STUCK: Duration = Duration::from_secs(600);
-/// A range is not balanced again for so long: the last attempt may have failed for a reason that only its leader knows.
+/// The time for which a range is not rebalanced again, because the last attempt may have failed for a reason
+/// that only its leader knows. It is also the longest backoff after failed repairs.
 const PAUSE: Duration = Duration::from_secs(30);
-/// How long it is remembered that a range was moved.
+/// The time for which a rebalancing move counts against its range's limit.
 const HOUR: Duration = Duration::from_secs(3600);
-/// How long it is remembered that a range's repair failed, or was blocked.
+/// The time for which the planner remembers that a range's repair failed or was blocked.
 const LATELY: Duration = Duration::from_secs(600);
-/// How long a node that leaves has to drop the replicas that were removed. It may have one that nobody can tell any more.
+/// The time that a leaving node gets to delete its removed replicas. The wait is limited, because the node
+/// may have a replica that never learns of its removal.
 const CLEAN_UP: Duration = Duration::from_secs(30);
-/// Entries on blocked ranges that one round writes: they must not push everything else out of the journal.
+/// The maximum number of journal entries about blocked ranges in one round, so that they do not push all
+/// other entries out of the journal.
 const BLOCKS_MAX: usize = 8;
 
 /// The connection through which a [`Planner`] sends commands to the meta group.
@@ -37,26 +47,27 @@ pub trait MetaGroup {
     fn enforces_conditions(&self) -> bool;
 }
 
-/// Begins what follows from a picture. It asks no clock.
+/// Starts the operations that a cluster state calls for. It never reads a clock, because the caller passes in
+/// the time.
 pub struct Planner<M> {
-    /// The way to the meta group.
+    /// The connection to the meta group.
     pub client: M,
 }
 
-/// What was begun, by range.
+/// The state that the planner keeps in memory between rounds, for rate limits and backoff.
 #[derive(Default)]
 pub struct PlannerMemory {
-    /// When replicas were moved, within the last hour.
+    /// The start times of the rebalancing moves of the last hour, by range.
     moves: BTreeMap<u64, VecDeque<Instant>>,
-    /// When anything was begun to balance.
+    /// The start time of the latest rebalancing step, by range.
     last: BTreeMap<u64, Instant>,
-    /// Repairs that were not seen to end yet, by operation.
+    /// The repairs that were started and not yet seen to finish, by operation ID.
     repairs: BTreeMap<u64, Planned>,
-    /// How many repairs failed lately, and when the last one did.
+    /// The number of recently failed repairs and the time of the last failure, by range.
     failures: BTreeMap<u64, (u32, Instant)>,
-    /// When it was last seen blocked: the journal has that.
+    /// The last time at which each range was blocked. The ranges in this map get no further journal entry.
     blocked: BTreeMap<u64, Instant>,
-    /// Since when the map has no replica on a node that leaves, by node.
+    /// For each leaving node, the time since which the range map has listed no replica on it.
     emptied: BTreeMap<u64, Instant>,
     cold: Cold,
 }
@@ -84,7 +95,8 @@ impl PlannerMemory {
         moves.map(|(range, times)| (*range, times.len() as u32)).collect()
     }
 
-    /// A repair has failed if it is over, and the map does not show what it was to do.
+    /// Records failed repairs. A repair has failed if its operation has finished, but the range map still
+    /// lists the replica that it should have removed.
     fn count_failures(&mut self, cluster_state: &ClusterState, now: Instant) {
         let running: BTreeSet<u64> = cluster_state
             .running
@@ -105,8 +117,8 @@ impl PlannerMemory {
         }
     }
 
-    /// Marks ranges that are left alone, before the plan is made: they must not use up its limits. After each repair that failed the next
-    /// one waits twice as long.
+    /// Marks the ranges that are in backoff. This happens before planning, so that they do not use up the
+    /// plan's limits. The wait roughly doubles with each failed repair, up to `PAUSE`.
     fn mark(&mut self, cluster_state: &mut ClusterState, now: Instant) {
         self.count_failures(cluster_state, now);
         for (id, range) in &mut cluster_state.ranges {
@@ -123,7 +135,8 @@ impl PlannerMemory {
         }
     }
 
-    /// Entries for the journal on ranges that were not blocked before, one for each reason.
+    /// Returns the journal entries for ranges that were not blocked before. Ranges with the same reason share
+    /// one entry.
     fn newly_blocked(&mut self, blocked: &[Blocked], now: Instant) -> Vec<Command> {
         let mut ranges: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
         for Blocked { range, why } in blocked {
@@ -139,7 +152,8 @@ impl PlannerMemory {
         ranges.into_iter().take(BLOCKS_MAX).map(entry).collect()
     }
 
-    /// Nodes that were to leave and have no replica any more, and how that is known. One that is there has said so itself.
+    /// Returns the leaving nodes that have no replicas left, each with a reason for the journal. A live node
+    /// must also report that it has deleted its replicas, unless `CLEAN_UP` has passed.
     fn gone(&mut self, cluster_state: &ClusterState, now: Instant) -> Vec<(u64, String)> {
         let nodes = cluster_state.nodes.iter();
         let empty: BTreeMap<_, _> = nodes
@@ -149,12 +163,12 @@ impl PlannerMemory {
         let gone = empty.into_iter().filter_map(|(id, node)| {
             let since = *self.emptied.entry(*id).or_insert(now);
             let own = match cluster_state.held.get(id) {
-                Some(0) => "it has dropped its own",
+                Some(0) => "it has deleted its copies",
                 _ if node.health != Health::Live => "it is down",
                 _ if now - since < CLEAN_UP => return None,
-                _ => "it did not say that it has dropped its own",
+                _ => "it has not confirmed the deletion of its copies",
             };
-            let why = format!("all its replicas are on other nodes, and {own}: it may be switched off");
+            let why = format!("all its replicas are on other nodes, and {own}: it can be shut down");
             Some((*id, why))
         });
         gone.collect()
@@ -162,7 +176,12 @@ impl PlannerMemory {
 }
 
 impl<M: MetaGroup> Planner<M> {
-    /// One round, at this time; `wall` is in milliseconds since 1970.
+    /// Runs one round of the scheduler. `now` is the monotonic time, and `wall` is the time in milliseconds
+    /// since 1970.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request to the meta group fails, or is refused for a reason other than a concurrent change.
     pub async fn go_on(
         &self,
         mut cluster_state: ClusterState,
@@ -206,7 +225,7 @@ impl<M: MetaGroup> Planner<M> {
         Ok(())
     }
 
-    /// Ends operations that cannot succeed, decommissions that are complete, and maintenance that is over.
+    /// Fails operations that cannot succeed, completes finished decommissions, and ends expired maintenance.
     async fn end_what_is_over(
         &self,
         cluster_state: &ClusterState,
@@ -224,21 +243,21 @@ impl<M: MetaGroup> Planner<M> {
             let (node, state) = (NodeId(id), NodeState::Left);
             let left = Command::SetNode { node, state, reason };
             if self.order(cluster_state, &left).await?.is_some() {
-                tracing::info!(target: LOG_TARGET, node = id, "a node has left the cluster, and may be switched off");
+                tracing::info!(target: LOG_TARGET, node = id, "a node has left the cluster and can be shut down");
             }
         }
         for node in maintenance_to_check(cluster_state) {
             // A failure must not hold up repairs, because the command is sent in every round.
             if let Err(why) = self.client.order(&Command::EndMaintenance { node }).await {
-                tracing::debug!(target: LOG_TARGET, %why, node = node.0, "the end of the maintenance is checked later");
+                tracing::debug!(target: LOG_TARGET, %why, node = node.0, "cannot check whether the maintenance has expired; retrying in the next round");
                 break;
             }
         }
         Ok(())
     }
 
-    /// Sends `command` on the condition that `picture` still holds, if all nodes can enforce that. Returns
-    /// `None` if the cluster has changed, in which case the next round plans again.
+    /// Sends `command` on the condition that `cluster_state` still holds, if all nodes can enforce that.
+    /// Returns `None` if the cluster has changed, in which case the next round plans again.
     async fn order(&self, cluster_state: &ClusterState, command: &Command) -> Result<Option<Answer>, Failed> {
         let answer = match self.client.enforces_conditions() {
             true => {
@@ -262,9 +281,9 @@ impl<M: MetaGroup> Planner<M> {
     }
 }
 
-/// Returns the nodes for which to propose `Command::EndMaintenance`: the one whose maintenance ends first, and all that
-/// are overdue. Only the meta group's clock decides, and that clock only advances with entries. A command that comes too
-/// early does nothing but advance it.
+/// Returns the nodes for which to propose `Command::EndMaintenance`: the one whose maintenance ends first,
+/// and all that are overdue. Only the meta group's clock decides, and that clock only advances with entries.
+/// A command that comes too early does nothing but advance it.
 fn maintenance_to_check(cluster_state: &ClusterState) -> Vec<NodeId> {
     let first = cluster_state
         .maintenance
@@ -277,11 +296,12 @@ fn maintenance_to_check(cluster_state: &ClusterState) -> Vec<NodeId> {
     due.map(|(id, _)| NodeId(*id)).collect()
 }
 
-/// Why an operation is given up. A learner that it leaves behind is one too many, and goes.
+/// Returns the reason to abort `operation`, or `None` if it can still succeed. A learner that it leaves
+/// behind is later removed as surplus.
 fn hopeless(cluster_state: &ClusterState, operation: &Operation, wall: u64) -> Option<String> {
     if wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64 {
         return Some(format!(
-            "nothing was heard of it for {} minutes",
+            "no progress was reported for {} minutes",
             STUCK.as_secs() / 60
         ));
     }
@@ -296,13 +316,13 @@ fn hopeless(cluster_state: &ClusterState, operation: &Operation, wall: u64) -> O
             Some(format!("node {} is {}", id.0, node.state))
         }
         _ if node.is_full() || (leads && !node.unfit.is_empty()) => {
-            Some(format!("node {} cannot take it: {}", id.0, node.unfit))
+            Some(format!("node {} cannot take more load: {}", id.0, node.unfit))
         }
         _ => None,
     }
 }
 
-/// The node has no replica, and none is on its way there.
+/// Returns `true` if the node has no replicas and no operation in flight adds one to it.
 fn is_empty(cluster_state: &ClusterState, node: u64) -> bool {
     let mut planned = cluster_state.running.iter().map(|operation| &operation.planned);
     let is_awaited = planned.any(|planned| planned.kind.changes(planned.node).0 == Some(NodeId(node)));

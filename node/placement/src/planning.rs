@@ -1,4 +1,8 @@
-//! The picture as the scheduler reckons with it: what is under way counts as done, and against the limits. Steps are tried and taken here.
+//! The planning state, a working copy of the cluster state that is updated while a plan is built.
+//!
+//! Operations in flight and steps that are already in the plan are applied as if they had completed, so later
+//! steps see their effect. They also count against the limits on concurrent moves. Nodes and ranges are
+//! addressed by index, and a parameter named `at` is the index of a range.
 
 use crate::cluster_state::{ClusterState, Health, Node, Range, Rest};
 use crate::replica_count::{USUAL_REPLICAS, wanted};
@@ -8,18 +12,20 @@ use flotilla_meta::{NodeState, OperationKind, Planned, Settings};
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
-/// Replicas that may come to a node, and leave it, at a time: each is read, sent and written as a whole.
+/// The maximum number of replicas that may move to one node (`COMING_MAX`) and away from it (`GOING_MAX`) at
+/// a time. Moves are limited because each replica is read, sent and written in full.
 pub(crate) const COMING_MAX: usize = 4;
 pub(crate) const GOING_MAX: usize = 4;
-/// So many replicas of ranges that hold no more than this count as one against those limits: their moves are mostly waiting.
+/// The number of small replicas (up to `SMALL_BYTES`) that count as one against the per-node limits. Moving a
+/// small replica consists mostly of waiting.
 pub(crate) const SMALL_PER_REPLICA: usize = 4;
 const SMALL_BYTES: u64 = 8 << 20;
-/// Replicas that may be on their way in the cluster.
+/// The maximum number of replica moves in flight in the whole cluster.
 pub(crate) const MOVES_MAX: usize = 32;
-/// Leaders that may change at a time.
+/// The maximum number of leadership transfers in flight in the whole cluster.
 pub(crate) const TRANSFERS_MAX: usize = 160;
 
-/// A node that has replicas, though the meta group never heard of it.
+/// The placeholder for a node that has replicas but is not recorded in the meta group.
 static UNKNOWN: Node = Node {
     state: NodeState::Left,
     health: Health::Dead,
@@ -27,56 +33,59 @@ static UNKNOWN: Node = Node {
     labels: BTreeMap::new(),
 };
 
-/// Nodes and ranges, by their place in these lists.
+/// The nodes and ranges as they will be once all running and planned operations have completed. They refer to
+/// each other by their index in `nodes` and `ranges`.
 pub(crate) struct PlanningState<'a> {
     pub(crate) settings: &'a Settings,
-    /// In the order of their ids.
+    /// The nodes in ID order, followed by any that the meta group does not know.
     pub(crate) nodes: Vec<Site<'a>>,
     pub(crate) ranges: Vec<Placed<'a>>,
-    /// Nodes that may get replicas, by where they are: places are few, nodes are many.
+    /// The nodes that may receive replicas, grouped by failure domain. Searches go through the groups first,
+    /// because there are far fewer domains than nodes.
     pub(crate) places: Vec<(Place, Vec<usize>)>,
-    /// Nodes that are to stay.
+    /// The number of nodes that are not leaving and have not left, or of all nodes if none stays.
     pub(crate) staying: usize,
-    /// Those of them that lack no label.
+    /// The number of staying nodes that have all required labels or have not joined yet.
     fitting: usize,
-    /// Replicas on their way.
+    /// The number of replica moves, additions and removals in flight.
     pub(crate) moves: usize,
-    /// Leaders that change.
+    /// The number of leadership transfers in flight.
     pub(crate) transfers: usize,
 }
 
-/// Why a replica cannot stay on a node, the most urgent first.
+/// The reason why a replica cannot stay on its node. The variants are ordered by urgency, the most urgent
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Flaw {
     /// The node is lost.
     Dead,
-    /// An audit has barred the replica; the node may do well.
+    /// An audit has quarantined the replica. The node itself may be healthy.
     Barred,
-    /// It leaves the cluster.
+    /// The node is leaving the cluster or has left it.
     Leaving,
-    /// It lacks a label that is required.
+    /// The node lacks a required label.
     Misplaced,
 }
 
-/// A node, and what it has.
+/// A node with its failure domain and its planned load.
 pub(crate) struct Site<'a> {
     pub(crate) id: u64,
     pub(crate) node: &'a Node,
     pub(crate) place: Place,
     pub(crate) flaw: Option<Flaw>,
     pub(crate) is_live: bool,
-    /// Replicas may come to it.
+    /// Whether the node may receive replicas.
     pub(crate) may_take: bool,
-    /// It may lead more than it does.
+    /// Whether the node may become the leader of more ranges.
     pub(crate) may_lead: bool,
     pub(crate) replicas: Load,
     pub(crate) leaders: Load,
-    /// What the replicas cost that come and go: see [`cost`].
+    /// The total [`cost`] of the replicas that are moving to this node (`coming`) and away from it (`going`).
     coming: usize,
     going: usize,
 }
 
-/// What a node has of something.
+/// The number and the total weight of a node's replicas, or of the ranges that it leads.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
     pub(crate) count: usize,
@@ -95,17 +104,18 @@ impl Load {
     }
 }
 
-/// A range, and where it will be.
+/// A range with the replicas and the leader that it will have after all running and planned operations.
 pub(crate) struct Placed<'a> {
     pub(crate) id: u64,
     pub(crate) range: &'a Range,
     pub(crate) homes: Vec<usize>,
     pub(crate) leader: Option<usize>,
-    /// An operation is under way, or the last ones failed.
+    /// Whether the range is excluded from planning, because it has an operation in flight or is in backoff
+    /// after failed repairs.
     pub(crate) is_busy: bool,
-    /// What each replica weighs.
+    /// The weight that each replica of the range adds to its node.
     pub(crate) replica: Weight,
-    /// What it weighs to lead it.
+    /// The weight that leading the range adds to a node.
     pub(crate) lead: Weight,
 }
 
@@ -121,7 +131,8 @@ impl<'a> PlanningState<'a> {
         for (at, node) in nodes.iter().enumerate().filter(|(_, node)| node.may_take) {
             places.entry(node.place).or_default().push(at);
         }
-        // Where all leave there is nowhere to go, and nothing is given up.
+        // If all nodes are leaving, replicas have nowhere to go. Count all nodes as staying, so that no
+        // replica is removed as surplus.
         let staying = match nodes.iter().filter(|site| stays(site.node.state)).count() {
             0 => nodes.len(),
             staying => staying,
@@ -160,7 +171,8 @@ impl<'a> PlanningState<'a> {
         planning
     }
 
-    /// The node's place in the list. Ids are counted from 1, so it is nearly always where it is looked for first.
+    /// Returns the index of the node with this ID. IDs start at 1, so the index is nearly always `id - 1`,
+    /// which is tried first.
     pub(crate) fn site(&self, id: u64) -> Option<usize> {
         let first = id.wrapping_sub(1) as usize;
         match self.nodes.get(first) {
@@ -169,7 +181,7 @@ impl<'a> PlanningState<'a> {
         }
     }
 
-    /// The same, of a node that may be unknown.
+    /// Returns the index of the node with this ID, and adds a placeholder if the node is unknown.
     fn site_of(&mut self, id: u64) -> usize {
         self.site(id).unwrap_or_else(|| {
             let nowhere = &mut BTreeMap::new();
@@ -178,12 +190,13 @@ impl<'a> PlanningState<'a> {
         })
     }
 
-    /// The range's place in the list.
+    /// Returns the index of the range with this ID.
     pub(crate) fn find(&self, range: u64) -> Option<usize> {
         self.ranges.binary_search_by_key(&range, |placed| placed.id).ok()
     }
 
-    /// Reckons with an operation: it is under way, and what it does counts as done.
+    /// Applies an operation as if it had completed, marks its range as busy, and counts it against the
+    /// limits.
     pub(crate) fn begin(&mut self, planned: &Planned) {
         let (comes, goes) = planned.kind.changes(planned.node);
         let comes = comes.map(|node| self.site_of(node.0));
@@ -214,7 +227,8 @@ impl<'a> PlanningState<'a> {
         self.put(at);
     }
 
-    /// Who has the work when the replica on this node moves: a dead node has none, then the range's leader sends what it knows.
+    /// Returns the node that is charged with sending when the replica on `from` moves. That is `from` if it
+    /// is live, and otherwise the range's leader, if there is one.
     pub(crate) fn sender(&self, at: Option<usize>, from: usize) -> usize {
         let leader = at.and_then(|at| self.ranges[at].leader);
         match self.nodes[from].is_live {
@@ -243,10 +257,11 @@ impl<'a> PlanningState<'a> {
         }
     }
 
-    /// Replicas that the range should have.
+    /// Returns the number of replicas that the range should have.
     pub(crate) fn wanted(&self, at: usize) -> usize {
         let group = GroupId(self.ranges[at].id);
-        // The meta group's size follows from the nodes that can have it, as its leader counts them. It does not shrink for a wrong label.
+        // The size of the meta group depends on the number of nodes that can host it, which is how its leader
+        // counts too. A wrong required label does not shrink it below `USUAL_REPLICAS`.
         let nodes = match group {
             GroupId::META => self.fitting.max(self.staying.min(USUAL_REPLICAS)),
             _ => self.staying,
@@ -259,18 +274,19 @@ impl<'a> PlanningState<'a> {
         homes.filter(|home| self.answers(at, **home)).count()
     }
 
-    /// Whether the range's replica on this node is there.
+    /// Returns `true` if node `home` is live and its replica of the range is not quarantined.
     pub(crate) fn answers(&self, at: usize, home: usize) -> bool {
         let site = &self.nodes[home];
         site.is_live && !self.ranges[at].range.barred.contains(&site.id)
     }
 
-    /// Whether it votes. One that is on its way will.
+    /// Returns `true` if the range's replica on `home` is a voter. A replica that is still moving there
+    /// counts as one.
     pub(crate) fn votes(&self, at: usize, home: usize) -> bool {
         !self.ranges[at].range.learners.contains(&self.nodes[home].id)
     }
 
-    /// Why it cannot stay.
+    /// Returns the most urgent reason why the range's replica on `home` cannot stay there, if there is any.
     pub(crate) fn flaw(&self, at: usize, home: usize) -> Option<Flaw> {
         let site = &self.nodes[home];
         let is_barred = self.ranges[at].range.barred.contains(&site.id);
@@ -280,13 +296,14 @@ impl<'a> PlanningState<'a> {
             .min()
     }
 
-    /// Whether the range may be moved only to balance.
+    /// Returns `true` if the range may be rebalanced, because it is neither busy nor in backoff.
     pub(crate) fn may_balance(&self, at: usize) -> bool {
         let placed = &self.ranges[at];
         !placed.is_busy && placed.range.rest == Rest::None
     }
 
-    /// How many other replicas of the range there would be in a place, if the one on `from` were there instead.
+    /// Returns, for each spread label, how many of the range's replicas are in the failure domain `place`.
+    /// The replica on `from` is not counted.
     pub(crate) fn crowd(&self, at: usize, from: usize, place: Place) -> Crowd {
         let mut crowd = 0;
         for home in &self.ranges[at].homes {
@@ -297,7 +314,7 @@ impl<'a> PlanningState<'a> {
         crowd
     }
 
-    /// What nodes have on the average that may have more of it.
+    /// Returns the average weight of `load` over the nodes for which `may` holds.
     pub(crate) fn average(&self, may: fn(&Site<'_>) -> bool, load: fn(&Site<'_>) -> Load) -> Weight {
         let (mut sum, mut count) = (Weight::default(), 0);
         for node in self.nodes.iter().filter(|node| may(node)) {
@@ -308,7 +325,7 @@ impl<'a> PlanningState<'a> {
         sum
     }
 
-    /// A step for a range, as the meta group takes it.
+    /// Builds an operation on the range for the meta group, with empty `inputs` and `reason`.
     pub(crate) fn planned(&self, at: usize, kind: OperationKind, node: usize) -> Planned {
         Planned {
             kind,
@@ -321,7 +338,8 @@ impl<'a> PlanningState<'a> {
     }
 }
 
-/// What it counts against the limits of a node to move a replica of the range. One of unknown size may be large.
+/// Returns how much moving a replica of `range` counts against a node's limits. A range of unknown size
+/// counts as large.
 pub(crate) fn cost(range: Option<&Range>) -> usize {
     match range.map(|range| range.bytes) {
         Some(1..=SMALL_BYTES) => 1,
@@ -330,12 +348,12 @@ pub(crate) fn cost(range: Option<&Range>) -> usize {
 }
 
 impl<'a> Site<'a> {
-    /// Another replica may come while those come that do.
+    /// Returns `true` if the node is below its limit on incoming replicas.
     pub(crate) fn can_receive(&self) -> bool {
         self.coming < COMING_MAX * SMALL_PER_REPLICA
     }
 
-    /// Another one may go.
+    /// Returns `true` if the node is below its limit on outgoing replicas.
     pub(crate) fn can_send(&self) -> bool {
         self.going < GOING_MAX * SMALL_PER_REPLICA
     }
@@ -358,7 +376,7 @@ impl<'a> Site<'a> {
         let flaw = match node.state {
             _ if node.health == Health::Dead => Some(Flaw::Dead),
             state if !stays(state) => Some(Flaw::Leaving),
-            // What it will say of itself is not known yet.
+            // The node's labels are not known until it joins.
             NodeState::Expected => None,
             _ => lacks(node, settings).map(|_| Flaw::Misplaced),
         };
@@ -378,18 +396,20 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Whether a node in this state keeps its replicas. One that is still expected does: it may be about to start.
+/// Returns `true` if a node in this state keeps its replicas. A node that has not joined yet keeps them,
+/// because it may be about to start.
 fn stays(state: NodeState) -> bool {
     !matches!(state, NodeState::Leaving | NodeState::Left)
 }
 
-/// A label that the node must have and has not.
+/// Returns the name and value of the first required label that the node lacks.
 pub(crate) fn lacks<'a>(node: &Node, settings: &'a Settings) -> Option<(&'a String, &'a String)> {
     let mut required = settings.require.iter();
     required.find(|(name, value)| node.labels.get(*name) != Some(value))
 }
 
-/// Where replicas are, and who leads, after an operation. A leader whose replica goes is followed by whoever takes its place.
+/// Applies an operation to a range's `homes` and `leader`. If the leader's replica is removed, its
+/// replacement becomes the leader, or else the first remaining replica.
 pub(crate) fn change<T: Copy + PartialEq>(
     homes: &mut Vec<T>,
     leader: &mut Option<T>,

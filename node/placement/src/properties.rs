@@ -1,4 +1,4 @@
-//! What no plan may do, whatever the picture.
+//! Property tests of the invariants that every plan must keep, in any cluster state.
 
 use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::plan::{Plan, plan};
@@ -10,7 +10,7 @@ use multiraft::NodeId;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Asserts what always holds of a plan.
+/// Asserts that `plan` keeps every majority, limit and placement rule.
 pub(crate) fn check(cluster_state: &ClusterState, plan: &Plan) {
     let mut busy: BTreeSet<u64> = cluster_state
         .running
@@ -61,7 +61,7 @@ fn check_step(cluster_state: &ClusterState, step: &Planned) {
     }
 }
 
-/// Who gets something may have it.
+/// Asserts that the target node of `step` is eligible for the replica or the leadership that it gets.
 fn check_host(cluster_state: &ClusterState, step: &Planned) {
     let node = &cluster_state.nodes[&step.node.0];
     let is_fit = node.unfit.is_empty() && node.health == Health::Live && node.state == NodeState::Joined;
@@ -74,7 +74,8 @@ fn check_host(cluster_state: &ClusterState, step: &Planned) {
     );
 }
 
-/// What was under way before may be too much; what is new may not make it so.
+/// Asserts that no new step starts beyond a concurrency limit. Operations that were already in flight may
+/// exceed the limits.
 fn check_limits(cluster_state: &ClusterState, plan: &Plan) {
     let running = cluster_state
         .running
@@ -113,7 +114,7 @@ fn check_limits(cluster_state: &ClusterState, plan: &Plan) {
     }
 }
 
-/// Nodes in any state.
+/// Generates nodes in arbitrary states.
 fn nodes() -> impl Strategy<Value = Vec<Node>> {
     let state = prop_oneof![
         8 => Just(NodeState::Joined),
@@ -138,7 +139,7 @@ fn nodes() -> impl Strategy<Value = Vec<Node>> {
     prop::collection::vec(node, 1..12)
 }
 
-/// Ranges anywhere, also on nodes that nobody knows, with loads of any size.
+/// Generates ranges with arbitrary loads on arbitrary nodes, including unknown ones.
 fn ranges() -> impl Strategy<Value = Vec<Range>> {
     let load = || prop_oneof![9 => 0..1_u64 << 28, 1 => any::<u64>()];
     let homes = prop::collection::btree_set(1..12_u64, 0..7);
@@ -214,7 +215,7 @@ proptest! {
     fn no_plan_breaks_a_majority_a_limit_or_a_rule(cluster_state in pictures()) {
         let found = plan(&cluster_state);
         check(&cluster_state, &found);
-        prop_assert_eq!(found, plan(&cluster_state), "equal pictures, equal plans");
+        prop_assert_eq!(found, plan(&cluster_state), "equal states must give equal plans");
     }
 
     #[test]
@@ -228,7 +229,7 @@ proptest! {
     }
 }
 
-// These look at a picture again and again.
+// These tests plan many times for each cluster state, so they run fewer cases.
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
@@ -253,7 +254,7 @@ proptest! {
             }
             let (steps, then, _) = forecast(&cluster_state, 10_000);
             cluster_state = then;
-            // At first it finds its balance.
+            // Skip the first round, in which the cluster reaches its initial balance.
             for step in steps.iter().filter(|_| round > 0) {
                 if let OperationKind::MoveReplica { from } = step.kind {
                     let (range, from, to) = (step.group.0, from.0, step.node.0);

@@ -1,5 +1,5 @@
-//! Connects the picture with the verdict on health: gives orders and explanations their verdict, and tells `flotilla status` when missing
-//! replicas will be back. Pure.
+//! Derives a health verdict from a cluster state, for the checks of admin requests and for explanations. Also
+//! estimates, for `flotilla status`, when missing replicas will be replaced. All functions are pure.
 
 use crate::cluster_state::{answers, is_up};
 use crate::health::{
@@ -11,8 +11,8 @@ use crate::{ClusterState, Health, Range, plan};
 use flotilla_meta::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the verdict for the picture's survey. The states of the nodes and the rules come from the picture, because an order is made
-/// conditional on those.
+/// Returns the verdict on the survey in `cluster_state`. The node states and the replica count come from
+/// `cluster_state` itself, because an admin request is made conditional on those.
 pub(crate) fn verdict(cluster_state: &ClusterState) -> Verdict {
     let mut facts = cluster_state
         .facts
@@ -26,8 +26,8 @@ pub(crate) fn verdict(cluster_state: &ClusterState) -> Verdict {
     judge(facts)
 }
 
-/// Returns the ranges that would stop without each zone, judged by their placement alone. All nodes are presumed to
-/// work, so that a drain or an outage does not hide a lasting change.
+/// Returns the ranges that would stop without each zone, judged by their placement alone. All nodes are
+/// presumed to work, so that a drain or an outage does not hide a lasting change.
 pub(crate) fn zone_dependence(cluster_state: &ClusterState) -> BTreeMap<String, Vec<u64>> {
     let mut ideal = cluster_state.clone();
     ideal.facts = None;
@@ -40,8 +40,8 @@ pub(crate) fn zone_dependence(cluster_state: &ClusterState) -> BTreeMap<String, 
     verdict(&ideal).zones
 }
 
-/// Returns the facts for a picture without a survey, such as that of a forecast. Live nodes are presumed to reach each other and to have
-/// caught up, and one of them is presumed to lead each range.
+/// Returns the facts for a cluster state without a survey, such as that of a forecast. Live nodes are
+/// presumed to reach each other and to have caught up, and one of them is presumed to lead each range.
 fn presumed_facts(cluster_state: &ClusterState) -> Facts {
     let live: BTreeSet<u64> = cluster_state
         .nodes
@@ -85,7 +85,8 @@ fn presumed_facts(cluster_state: &ClusterState) -> Facts {
     }
 }
 
-/// Says when the missing replicas will be back. Returns `None` if none is missing, or if no repair is needed or possible.
+/// Describes when the missing replicas will be replaced. Returns `None` if none is missing, or if no repair
+/// is needed or possible.
 pub fn outlook(cluster_state: &ClusterState, verdict: &Verdict) -> Option<String> {
     let (counts, mut down) = (verdict.counts(), verdict.nodes_down());
     down.retain(|id| !cluster_state.maintenance.contains_key(id));
@@ -112,9 +113,11 @@ pub fn outlook(cluster_state: &ClusterState, verdict: &Verdict) -> Option<String
     let plan = plan(&then);
     match (plan.repairs, plan.blocked.len()) {
         (0, 0) => None,
-        (0, _) => Some("no other node can take what is missing (`flotilla balance plan`)".to_owned()),
-        _ if seconds == 0 => Some("what is missing is replaced now".to_owned()),
-        _ => Some(format!("what is not back in {seconds} s is replaced")),
+        (0, _) => Some("no other node can take the missing replicas (`flotilla balance plan`)".to_owned()),
+        _ if seconds == 0 => Some("the missing replicas are being replaced".to_owned()),
+        _ => Some(format!(
+            "replicas that are not back in {seconds} s will be replaced"
+        )),
     }
 }
 
@@ -177,7 +180,7 @@ mod tests {
         put_down(&mut cluster_state, 3);
         assert_eq!(
             text(&cluster_state),
-            "4 ranges with 2 of 3 replicas; node 3 is down; no node may stop; no other node can take what is missing (`flotilla balance plan`)"
+            "4 ranges with 2 of 3 replicas; node 3 is down; no node may stop; no other node can take the missing replicas (`flotilla balance plan`)"
         );
         put_down(&mut cluster_state, 2);
         assert_eq!(
@@ -194,7 +197,7 @@ mod tests {
         cluster_state.ranges.get_mut(&2).unwrap().homes = vec![1, 2, 5];
         assert_eq!(
             text(&cluster_state),
-            "3 ranges with 3 of 3 replicas, 1 with 2; node 5 is down; nodes 1, 2 must not stop; what is not back in 291 s is replaced"
+            "3 ranges with 3 of 3 replicas, 1 with 2; node 5 is down; nodes 1, 2 must not stop; replicas that are not back in 291 s will be replaced"
         );
     }
 }

@@ -2,13 +2,15 @@
 
 use multiraft::GroupId;
 
-/// Replicas of the meta group, in a cluster that has as many nodes.
+/// The number of replicas of the meta group in a cluster with at least this many nodes.
 pub(crate) const META_REPLICAS: usize = 5;
 
-/// In a smaller one, also where ranges have fewer: without it no node joins, and nothing moves.
+/// The number of replicas of the meta group in a smaller cluster, even if ranges have fewer. Without the meta
+/// group, no node can join and no replica can move.
 pub(crate) const USUAL_REPLICAS: usize = 3;
 
-/// Replicas that a group should have where so many nodes may have one, and ranges usually have so many.
+/// Returns the number of replicas that `group` should have if `nodes` nodes can hold one and the placement
+/// rules ask for `replicas`.
 pub fn wanted(group: GroupId, nodes: usize, replicas: usize) -> usize {
     let usual = replicas.min(nodes).max(1);
     match group {

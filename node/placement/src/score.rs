@@ -1,35 +1,41 @@
-//! What ranges and nodes weigh against each other, and which step is worth taking. Nothing but numbers.
+//! Computes the weights of ranges and nodes, and decides whether a rebalancing step is worth taking.
 //!
-//! *Steps that balance end.* Each one lowers the sum of the squares of what the nodes have: of their counts, bytes and requests, each as a
-//! share of all there is. That sum cannot fall for ever.
+//! A weight has three parts: the number of ranges, their bytes and their requests, each as a share of the
+//! cluster's total.
 //!
-//! *Noise moves nothing to and fro.* If every range's requests are measured up to a fifth wrong, and each by itself, then the difference of
-//! two nodes is wrong by more than the root of the sum of the squares once in 100,000 times (Hoeffding's inequality: 2 exp(-2 / 0.4^2) is
-//! less than 1 in 100,000). Only what is beyond that counts. So a step lowers the sum at the true loads, too, and is not taken back a
-//! moment later.
+//! *Rebalancing terminates.* Every step lowers the sum of the squares of the nodes' weights, and that sum
+//! cannot fall forever.
+//!
+//! *Noise does not move replicas back and forth.* Assume that each range's request rate is measured with an
+//! independent error of up to 20 %. The error in the difference between two nodes then exceeds the root of
+//! the sum of the squared rates less than once in 100,000 times (Hoeffding's inequality gives 2 exp(-2 /
+//! 0.4^2)). Only the difference beyond that bound counts. So a step also lowers the sum at the true loads,
+//! and is not undone a moment later.
 
 use crate::cluster_state::Range;
 use flotilla_meta::limits::{NODES_MAX, REPLICAS_MAX, SPREAD_MAX};
 use std::ops::{AddAssign, SubAssign};
 
-/// All ranges of a cluster, all their bytes, and all their requests: each is as much.
+/// The fixed-point value of 100 %. All ranges of a cluster, all their bytes and all their requests each add
+/// up to at most this weight.
 const WHOLE: i64 = 1 << 40;
-/// With fewer bytes or requests a range, on the average, they hardly matter: where all is small, nothing is worth a move.
+/// The average bytes and requests per second of a range below which these parts lose weight. If all ranges
+/// are small and idle, differences in size or load are not worth a move.
 const LITTLE_BYTES: u128 = 8 << 20;
 const LITTLE_REQUESTS: u128 = 10;
-/// Nodes that differ by less than this part of the average are even.
+/// Nodes count as balanced if they differ by less than the average divided by this number (2 %).
 const EVEN: i64 = 50;
 
-/// What weighs.
+/// The names of the three parts of a weight, for messages.
 pub(crate) const PARTS: [&str; 3] = ["ranges", "data", "requests"];
 const REQUESTS: usize = 2;
 
-/// What a replica weighs, or all that a node has.
+/// The weight of one replica or leader, or the sum of those on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Weight {
-    /// For being there, for its bytes, for its requests.
+    /// The shares of the cluster's ranges, bytes and requests, in units of `1 / WHOLE`.
     pub(crate) parts: [i64; 3],
-    /// The squares of what each range has for its requests: how wrong the sum may be.
+    /// The sum of the squares of each range's request share, which bounds the measurement error of their sum.
     squares: i128,
 }
 
@@ -43,7 +49,7 @@ impl Weight {
         self.parts[0] + self.parts[1] + self.parts[2]
     }
 
-    /// The lesser of each part.
+    /// Returns the minimum of two weights, part by part.
     pub(crate) fn least(self, other: Weight) -> Weight {
         let part = |at: usize| self.parts[at].min(other.parts[at]);
         Weight {
@@ -71,12 +77,13 @@ impl SubAssign for Weight {
     }
 }
 
-/// Makes weights of counts, bytes and requests.
+/// The factors that convert range counts, bytes and requests into weights.
 pub(crate) struct Scale {
     range: i64,
     byte: f64,
     request: f64,
-    /// Bytes or requests of one range weigh no more: to clear a node of hundreds of others for it would cost more than it helps.
+    /// The cap on the weight of one range's bytes or requests. Moving hundreds of other ranges off a node to
+    /// make up for one huge range would cost more than it helps.
     most: i64,
 }
 
@@ -97,13 +104,14 @@ impl Scale {
         }
     }
 
-    /// Requests count half: most of the work is the leader's.
+    /// Returns the weight of one replica of `range`. Requests count half, because the leader does most of the
+    /// work.
     pub(crate) fn replica(&self, range: &Range) -> Weight {
         let requests = self.part(range.requests, self.request) / 2;
         Weight::of([self.range, self.part(range.bytes, self.byte), requests])
     }
 
-    /// Leading takes no room.
+    /// Returns the weight of leading `range`. Bytes do not count, because leading needs no extra disk space.
     pub(crate) fn leader(&self, range: &Range) -> Weight {
         Weight::of([self.range, 0, self.part(range.requests, self.request)])
     }
@@ -113,15 +121,16 @@ impl Scale {
     }
 }
 
-/// How much less the squares of two nodes add up to, halved, when something goes from one to the other.
+/// Returns half the amount by which the sum of squared weights falls if `moved` goes from `giver` to `taker`.
 ///
-/// What counts is what the giver keeps: where that is more than the taker has now, the step helps.
+/// The gain is positive if the giver keeps more than the taker has before the step.
 pub(crate) fn gain(giver: &Weight, taker: &Weight, moved: &Weight) -> i128 {
     let part = |at| of_part(giver, taker, moved, at);
     part(0) + part(1) + part(2)
 }
 
-/// How much it adds to the squares, halved, but for what is the same for all nodes.
+/// Returns half the amount by which adding `moved` to `taker` raises the sum of squared weights, without the
+/// term that is the same for every node.
 pub(crate) fn burden(taker: &Weight, moved: &Weight) -> i128 {
     let part = |at: usize| i128::from(taker.parts[at]) * i128::from(moved.parts[at]);
     part(0) + part(1) + part(2)
@@ -132,19 +141,20 @@ fn of_part(giver: &Weight, taker: &Weight, moved: &Weight, at: usize) -> i128 {
     i128::from(giver.parts[at] - moved - taker.parts[at]) * i128::from(moved)
 }
 
-/// Whether such a step is worth it: no trifle, and no noise. `average`: what a node has.
+/// Returns `true` if the gain of moving `moved` from `giver` to `taker` is neither negligible nor within the
+/// measurement noise. `average` is the average weight of a node.
 pub(crate) fn is_worth_it(giver: &Weight, taker: &Weight, moved: &Weight, average: &Weight) -> bool {
     let trifle = |at: usize| i128::from(average.parts[at] / EVEN) * i128::from(moved.parts[at]);
     let known = of_part(giver, taker, moved, 0) + of_part(giver, taker, moved, 1);
     let noise = noise(giver.squares + taker.squares - moved.squares);
-    // The sum of few is wrong by no more than a fifth, either.
+    // The error of a sum is also at most 20 % of the sum, which is the tighter bound for few ranges.
     let noise = noise.min((giver.parts[REQUESTS] + taker.parts[REQUESTS]) / 5);
     let noise = i128::from(noise) * i128::from(moved.parts[REQUESTS]);
     let requests = surely(of_part(giver, taker, moved, REQUESTS) - noise);
     known + requests > trifle(0) + trifle(1) + trifle(2)
 }
 
-/// The least that it may be if what moves was measured a fifth wrong.
+/// Returns a lower bound on `gain`, given that the load of the moved range may be measured wrong by 20 %.
 fn surely(gain: i128) -> i128 {
     gain - gain.abs() / 4
 }
@@ -153,7 +163,7 @@ fn noise(squares: i128) -> i64 {
     (squares as f64).sqrt() as i64
 }
 
-/// Whether a node has so much more than others of anything that a step could be worth it.
+/// Returns `true` if `giver` exceeds `least` in any part by enough that a step could be worth taking.
 pub(crate) fn is_ahead(giver: &Weight, least: &Weight, average: &Weight) -> bool {
     let noise = noise(giver.squares).min(giver.parts[REQUESTS] / 5);
     (0..PARTS.len()).any(|part| {
@@ -162,12 +172,13 @@ pub(crate) fn is_ahead(giver: &Weight, least: &Weight, average: &Weight) -> bool
     })
 }
 
-/// Where a node is: the values of the labels by which replicas are kept apart, as numbers of 16 bits, the first one on top. 0: it has no
-/// such label.
+/// The failure domain of a node: its values for the spread labels, packed as four 16-bit numbers. The first
+/// label has the highest bits, and 0 means that the node lacks the label.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place(u64);
 
-/// How many others are in the same place, by label, like `Place`: of two, the one that is better for the first label is less.
+/// The number of other replicas in the same failure domain for each spread label, packed like a `Place`. A
+/// lower value means a better spread, and earlier labels take precedence.
 pub(crate) type Crowd = u64;
 
 const BITS: usize = 16;
@@ -176,7 +187,8 @@ const _: () = assert!(
     NODES_MAX * SPREAD_MAX as u64 <= 1 << BITS,
     "each node may have values of its own"
 );
-/// The lowest bit of each number, and all but the highest.
+/// Masks for the packed 16-bit numbers: `ONES` has the lowest bit of each, and `LOW` has all bits except the
+/// highest.
 const ONES: u64 = 0x0001_0001_0001_0001;
 const LOW: u64 = 0x7fff * ONES;
 
@@ -189,25 +201,28 @@ impl Place {
         number(self.0, label)
     }
 
-    /// 1 for each label whose value both have. All four at once, as this is asked for many nodes and ranges.
+    /// Returns 1 for each label for which both places have the same value. All four labels are compared at
+    /// once, because this runs for many nodes and ranges.
     pub(crate) fn alike(self, other: Place) -> Crowd {
         let differs = self.0 ^ other.0;
         (is_some(self.0) & !is_some(differs)) & ONES
     }
 
-    /// Whether it has all labels that the other one has. A node that lacks one may get it any moment, and then be where others are: that is
-    /// no reason to move there.
+    /// Returns `true` if this place has a value for every label for which `other` has one. A missing label is
+    /// no reason to move a replica to a node, because the node may get the label at any moment and then share
+    /// a domain with other replicas.
     pub(crate) fn has_labels_of(self, other: Place) -> bool {
         !is_some(self.0) & is_some(other.0) & ONES == 0
     }
 }
 
-/// 1 in the lowest bit of each number that is not 0; the other bits mean nothing.
+/// Sets the lowest bit of each packed 16-bit number if that number is not 0. The other bits of the result are
+/// meaningless.
 fn is_some(numbers: u64) -> u64 {
     (((numbers & LOW) + LOW) | numbers) >> (BITS - 1)
 }
 
-/// The number for one label.
+/// Extracts the 16-bit number for the label with this index.
 pub(crate) fn number(numbers: u64, label: usize) -> u16 {
     (numbers >> (BITS * (SPREAD_MAX - 1 - label))) as u16
 }

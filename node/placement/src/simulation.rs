@@ -1,8 +1,11 @@
-//! The scheduler alone in a cluster that does not keep still: hours of it in a second. Operations take time, loads are never measured twice
-//! alike, and some jump; nodes die, return, come, are drained and leave, labels change, and so does who plans. In the end all is as the
-//! rules want it, and nothing moves any more.
+//! Simulates the scheduler alone in a changing cluster, at hours of simulated time per second.
 //!
-//! With `FLOTILLA_BALANCE_CSV=FILE` the course of the large cluster is written down, and `docs/plots/balance.py` draws it.
+//! Operations take time, load measurements are noisy, and some loads jump. Nodes fail, return, join, drain
+//! and leave, labels change, and the scheduler fails over. The tests check that the placement finally
+//! satisfies the rules and that the moves stop.
+//!
+//! With `FLOTILLA_BALANCE_CSV=FILE`, the test of the large cluster writes its history to that file, which
+//! `docs/plots/balance.py` plots.
 
 use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::plan::even::MOVES_OF_A_RANGE_MAX;
@@ -18,14 +21,14 @@ const NODES: u64 = 12;
 const ZONES: u64 = 3;
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
-/// Between two plans: while something happens, and while nothing does.
+/// The seconds between two plans while the cluster is changing (`BUSY`) and while it is not (`CALM`).
 const BUSY: u64 = 30;
 const CALM: u64 = 5 * MINUTE;
-/// Until a silent node counts as lost.
+/// The seconds after which an unreachable node counts as lost.
 const DEAD_AFTER: u64 = 5 * MINUTE;
 const SEEDS: [u64; 6] = [2, 5, 9, 17, 28, 40];
 
-/// Numbers that look random and are the same in every run.
+/// A deterministic pseudo-random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -38,24 +41,24 @@ impl Dice {
     }
 }
 
-/// What happens to a cluster.
+/// An event that the simulation injects into the cluster.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// A node falls silent for an hour.
+    /// A node is unreachable for an hour.
     Death,
-    /// A node falls silent for good.
+    /// A node becomes permanently unreachable.
     Loss,
     /// A node is drained, stopped, and started again.
     Restart,
-    /// A node comes.
+    /// A new node joins.
     Arrival,
-    /// A node leaves for good.
+    /// A node is decommissioned.
     Farewell,
-    /// A node turns out to be in another zone.
+    /// A node's zone label changes.
     Move,
-    /// Another node leads the meta group, and does not know what was moved.
+    /// The meta group gets a new leader, which does not know about earlier moves.
     Handover,
-    /// A few ranges take most of the requests.
+    /// A few ranges start to receive most of the requests.
     Jump,
 }
 
@@ -73,25 +76,26 @@ const EVENTS: [Event; 8] = [
 struct World {
     dice: Dice,
     now: u64,
-    /// As the scheduler sees it.
+    /// The cluster as the scheduler sees it.
     cluster_state: ClusterState,
-    /// Requests per second that ranges really take, by id, and whether they become more and fewer.
+    /// The true requests per second of each range, indexed by ID. They drift randomly while `wander` is set.
     requests: Vec<u64>,
     wander: bool,
-    /// When operations end, by id.
+    /// The time at which each operation finishes, by operation ID.
     ends: BTreeMap<u64, u64>,
     begun: u64,
-    /// Since when nodes are silent.
+    /// The time from which each node is unreachable, by node ID.
     silent: BTreeMap<u64, u64>,
-    /// When which nodes come back.
+    /// The nodes that will come back, as pairs of a time and a node ID.
     later: Vec<(u64, u64)>,
-    /// When ranges were moved to balance: what the scheduler knows, and all.
+    /// The times of each range's rebalancing moves. `remembered` holds those that the scheduler knows of, and
+    /// `moved` holds all.
     remembered: BTreeMap<u64, VecDeque<u64>>,
     moved: BTreeMap<u64, VecDeque<u64>>,
     minutes: BTreeMap<u64, Minute>,
 }
 
-/// What there was in one minute.
+/// The statistics of one simulated minute.
 #[derive(Default)]
 struct Minute {
     repairs: usize,
@@ -112,7 +116,7 @@ fn node(id: u64) -> Node {
 }
 
 impl World {
-    /// As a new cluster begins, with some load.
+    /// Creates a cluster with the initial placement of a new one, and random sizes and loads.
     fn new(seed: u64, ranges: u64) -> World {
         let mut dice = Dice(seed);
         let mut cluster_state = ClusterState {
@@ -169,7 +173,7 @@ impl World {
         self.minutes.get_mut(&minute).expect("it is there now")
     }
 
-    /// Goes on until then. How many operations began.
+    /// Runs the simulation until the time `until`. Returns the number of operations that were started.
     fn run(&mut self, until: u64) -> usize {
         let mut all = 0;
         while self.now < until {
@@ -182,7 +186,7 @@ impl World {
         all
     }
 
-    /// What the scheduler does once a second. How many operations begin.
+    /// Runs one round of the scheduler. Returns the number of operations that were started.
     fn look(&mut self) -> usize {
         self.end_operations();
         self.beat();
@@ -204,7 +208,7 @@ impl World {
         }
     }
 
-    /// It was done, unless the node that was to have something is gone.
+    /// Applies a finished operation, unless its target node is unreachable.
     fn end(&mut self, planned: &Planned) {
         let Planned { kind, node, .. } = *planned;
         let (comes, goes) = kind.changes(node);
@@ -225,7 +229,8 @@ impl World {
         }
     }
 
-    /// Nodes are heard or not, and others lead where a leader does not do.
+    /// Updates the liveness and the state of each node, and chooses a new leader for each range whose leader
+    /// is unavailable.
     fn beat(&mut self) {
         let now = self.now;
         let back = self.later.extract_if(.., |(when, _)| *when <= now);
@@ -260,7 +265,7 @@ impl World {
         }
     }
 
-    /// Requests as they are measured: up to a fifth more or less than there are.
+    /// Measures the request rate of each range, with a random error of up to 20 %.
     fn measure(&mut self) {
         let now = self.now;
         for requests in self.requests.iter_mut().filter(|_| self.wander) {
@@ -307,7 +312,8 @@ impl World {
         count
     }
 
-    /// Something happens, to a node that is not the last but one of its zone.
+    /// Injects `event`. If it affects a node, that node is chosen from a zone with more than two healthy
+    /// nodes.
     fn cause(&mut self, event: Event) {
         let nodes = self.cluster_state.nodes.iter();
         let well = nodes.filter(|(_, node)| node.state == NodeState::Joined && node.health == Health::Live);
@@ -355,7 +361,8 @@ impl World {
         let _ = write!(self.minute().event, "{event:?} ");
     }
 
-    /// By what part the node that has most is above the average: of replicas in its zone, and of ranges that nodes lead.
+    /// Returns the fraction by which the most loaded node exceeds the average, first for replicas within a
+    /// zone and then for leaders.
     fn imbalance(&self) -> (f64, f64) {
         let nodes = self.cluster_state.nodes.iter();
         let well = nodes.filter(|(_, node)| node.state == NodeState::Joined && node.health == Health::Live);
@@ -398,13 +405,14 @@ impl World {
     }
 }
 
-/// By what part the largest is above the average.
+/// Returns the fraction by which the largest of `counts` exceeds their average.
 fn excess(counts: &[u64]) -> f64 {
     let average = counts.iter().sum::<u64>() as f64 / counts.len() as f64;
     counts.iter().copied().max().unwrap_or_default() as f64 / average - 1.0
 }
 
-/// Nothing happens any more, and loads are measured again and again: all is where it should be, and stays there.
+/// Runs without further events but with noisy measurements, and asserts that the placement becomes correct,
+/// balanced and stable.
 fn settle(world: &mut World) {
     world.wander = false;
     world.run(world.now + 2 * HOUR);
@@ -414,8 +422,8 @@ fn settle(world: &mut World) {
             world.look()
         })
         .sum();
-    // Now and then one of 60 measurements tells what none before it did.
-    assert!(begun <= 3, "{begun} operations in an hour of peace");
+    // Occasionally, one of the 60 noisy measurements crosses a threshold that no earlier one did.
+    assert!(begun <= 3, "{begun} operations in an hour without events");
     let found = verdict(&world.cluster_state);
     assert!(
         found.counts().short == 0 && found.spare() > 0,
@@ -439,7 +447,8 @@ fn settle(world: &mut World) {
     assert!(replicas < 0.1 && leaders < 0.15, "{replicas:.3} {leaders:.3}");
 }
 
-/// Within any hour, unless the scheduler forgot.
+/// Returns the highest number of rebalancing moves of one range within any hour. It exceeds the limit only if
+/// the scheduler failed over.
 fn most_moves(world: &World) -> usize {
     let within = |moves: &VecDeque<u64>, at: usize| {
         let hour = moves.iter().skip(at).take_while(|when| **when < moves[at] + HOUR);

@@ -1,11 +1,14 @@
-//! What comes next for a range whose replicas change. It follows from the membership alone, so another leader goes on where the last one
-//! stopped. Pure.
+//! Chooses the next membership change for a range, on the range's leader.
 //!
-//! The number of voters stays odd, so learners become voters two at a time: with two nodes, a range has one voter and one
-//! learner. Two voters would bear no failure at all.
+//! The functions are pure, and the next step follows from the current membership. So after a failover, the
+//! new leader continues where the old one stopped.
 //!
-//! A replica moves in one change of voters: the newcomer, caught up, votes from then on, and the old one does not. So the range never has a
-//! voter less than before. A leader whose own replica ends hands over first.
+//! The number of voters stays odd, so learners are promoted two at a time. With two nodes, a range has one
+//! voter and one learner, because two voters would tolerate no failure at all.
+//!
+//! A move first adds a learner and waits until it has caught up. A single membership change then promotes the
+//! learner and removes the old replica, so the range never has fewer voters than before. A leader transfers
+//! its leadership before its own replica is removed.
 
 use crate::wanted;
 use flotilla_meta::{Ending, OperationKind, Planned};
@@ -14,45 +17,45 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A newcomer that was not heard for so long is given up, and another one chosen.
+/// The time without a response after which a new replica is abandoned, so that another node can be chosen.
 pub(crate) const LEARNER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What replicas are kept apart by, the first one first: the values of each node that may have some.
+/// For each node that may hold replicas, its values for the spread labels, the most important label first.
 pub type Places = BTreeMap<NodeId, Vec<Option<String>>>;
 
-/// What is known of the nodes that may have replicas.
+/// The information about nodes that a range's leader needs to place a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nodes {
-    /// Where they are.
+    /// The failure domain of each node.
     pub places: Places,
-    /// Replicas of all ranges; only of nodes that can be reached, and take more.
+    /// The total number of replicas on each node that is reachable and accepts more replicas.
     pub replicas: BTreeMap<NodeId, usize>,
-    /// Their disks are nearly full: they take no snapshot.
+    /// The nodes whose disks are nearly full, and which therefore accept no snapshots.
     pub full: BTreeSet<NodeId>,
-    /// Replicas that a range has, where there are as many nodes.
+    /// The number of replicas that a range should have if there are enough nodes.
     pub wanted: usize,
 }
 
-/// What is to be done for a group.
+/// The next action that a group's leader should take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It has what the cluster can give it.
+    /// The group has all the replicas that the cluster can give it.
     Nothing,
-    /// A change is under way.
+    /// Wait, because a membership change is in flight or a replica is catching up.
     Wait,
-    /// There is no node for the replica that it lacks.
+    /// The group lacks a replica, but no node can receive it.
     Nobody,
-    /// A learner on this node, and why there.
+    /// Add a learner on this node. The string says why the node was chosen.
     Add(NodeId, String),
-    /// The membership changes, all at once.
+    /// Propose these membership changes as one atomic change.
     Change(Vec<MemberChange>),
-    /// This voter is to lead.
+    /// Transfer leadership to this voter.
     HandOver(ReplicaId),
-    /// The operation is over.
+    /// Finish the operation with this outcome and message.
     End(Ending, String),
 }
 
-/// What a leader knows of its group.
+/// A leader's view of its group.
 struct Group<'a> {
     status: &'a Status,
     membership: &'a Membership,
@@ -73,7 +76,8 @@ impl<'a> Group<'a> {
         self.membership.voters.contains(&id)
     }
 
-    /// It has all that it can have.
+    /// Returns `true` if replica `id` is the leader itself, or if the leader replicates to it in pipeline
+    /// mode and it has acknowledged entries.
     fn follows(&self, id: ReplicaId) -> bool {
         let peer = self.status.peers.iter().find(|peer| peer.id == id);
         id == self.status.id
@@ -85,7 +89,8 @@ impl<'a> Group<'a> {
         peer.is_some_and(|peer| peer.silent > LEARNER_TIMEOUT)
     }
 
-    /// It will not catch up.
+    /// Returns `true` if replica `id` will not catch up, because it has timed out or because it is behind and
+    /// its disk is full.
     fn is_hopeless(&self, id: ReplicaId, nodes: &Nodes) -> bool {
         let is_full = self
             .membership
@@ -95,7 +100,8 @@ impl<'a> Group<'a> {
         self.is_lost(id) || (is_full && !self.follows(id))
     }
 
-    /// Who leads when this replica does not any more: the one that is nearest to the end of the log.
+    /// Returns the best target for a leadership transfer, which is the following voter with the longest
+    /// matching log.
     fn successor(&self) -> Option<ReplicaId> {
         let voters = self
             .status
@@ -106,8 +112,11 @@ impl<'a> Group<'a> {
     }
 }
 
-/// What keeps an operation from its first step in a range that has this generation as applied. It was planned from a map that may have been
-/// late: a replica that was one too many there may be needed. Later steps follow from the first, which changed the generation itself.
+/// Checks the generation that an operation was planned for against the range's applied `generation`. Returns
+/// `None` if the operation may proceed, and otherwise the step to take instead.
+///
+/// The operation may have been planned from a stale range map, in which a replica that is needed looked
+/// surplus. Only the first step is checked, because that step changes the generation itself.
 pub fn fence(planned: &Planned, generation: u64, status: &Status) -> Option<Step> {
     let group = Group::of(status);
     let is_member = group.on(planned.node).is_some();
@@ -120,14 +129,17 @@ pub fn fence(planned: &Planned, generation: u64, status: &Status) -> Option<Step
     match generation.cmp(&then) {
         Ordering::Less if is_first => Some(Step::Wait),
         Ordering::Greater if is_first => {
-            let why = format!("it was planned for generation {then}, and the range has {generation} by now");
+            let why = format!(
+                "the operation was planned for generation {then}, but the range is at \
+                 generation {generation}"
+            );
             Some(Step::End(Ending::Failed, why))
         }
         _ => None,
     }
 }
 
-/// What comes next in an operation.
+/// Returns the next step of the operation `planned`.
 pub fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> Step {
     let group = Group::of(status);
     if group.membership.is_joint() {
@@ -138,7 +150,7 @@ pub fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> Step {
     let newcomer = group.on(planned.node);
     match planned.kind {
         OperationKind::AddReplica => match newcomer {
-            Some(id) if group.votes(id) => done("it votes"),
+            Some(id) if group.votes(id) => done("added as a voter"),
             _ => arrive(&group, planned, newcomer).unwrap_or_else(|| {
                 match complete(planned.group, status, nodes) {
                     promotion @ Step::Change(_) => promotion,
@@ -147,46 +159,52 @@ pub fn carry_out(planned: &Planned, status: &Status, nodes: &Nodes) -> Step {
             }),
         },
         OperationKind::MoveReplica { from } => match (newcomer, group.on(from)) {
-            (Some(_), None) => done("it has taken the place of the other one"),
-            (None, None) => failed("the replica that was to move is gone"),
+            (Some(_), None) => done("the new replica has replaced the old one"),
+            (None, None) => failed("the replica to move no longer exists"),
             (_, Some(old)) => {
                 arrive(&group, planned, newcomer).unwrap_or_else(|| replace(&group, newcomer, old))
             }
         },
         OperationKind::RemoveReplica => match newcomer {
-            None => done("it is no member any more"),
+            None => done("the replica was removed"),
             Some(old) => remove(&group, old, nodes),
         },
         OperationKind::TransferLeader => match newcomer {
-            Some(id) if id == status.id => done("it leads"),
+            Some(id) if id == status.id => done("leadership was transferred"),
             Some(_) if !nodes.replicas.contains_key(&planned.node) => {
-                failed("its node cannot be reached, or is draining")
+                failed("the target node is unreachable or draining")
             }
-            Some(id) if !group.votes(id) => failed("the replica there does not vote"),
-            Some(id) if !group.follows(id) => failed("the replica there is behind, or cannot be reached"),
+            Some(id) if !group.votes(id) => failed("the target replica is a learner"),
+            Some(id) if !group.follows(id) => failed("the target replica is lagging or unreachable"),
             Some(id) => Step::HandOver(id),
-            None => failed("there is no replica any more"),
+            None => failed("the target node no longer has a replica"),
         },
         OperationKind::SplitRange | OperationKind::MergeRange { .. } => {
-            failed("no change of members does this")
+            failed("a split or merge cannot be carried out as a membership change")
         }
     }
 }
 
-/// The newcomer comes, and catches up. None: it has.
+/// Returns the next step towards adding the new replica and letting it catch up, or `None` once it has caught
+/// up.
 fn arrive(group: &Group<'_>, planned: &Planned, newcomer: Option<ReplicaId>) -> Option<Step> {
     match newcomer {
         None => Some(Step::Add(planned.node, planned.reason.clone())),
         Some(id) if group.follows(id) => None,
         Some(id) if group.is_lost(id) => {
-            let why = format!("node {} was not heard for too long", planned.node.0);
+            let why = format!(
+                "node {} has not responded for {} s",
+                planned.node.0,
+                LEARNER_TIMEOUT.as_secs()
+            );
             Some(Step::End(Ending::Failed, why))
         }
         Some(_) => Some(Step::Wait),
     }
 }
 
-/// A replica ends. Where the voters are an odd number, a learner takes its place: without one they would bear a failure less.
+/// Returns the next step towards removing replica `old`. If the number of voters is odd, a learner is
+/// promoted in its place, because the group would otherwise tolerate one failure less.
 fn remove(group: &Group<'_>, old: ReplicaId, nodes: &Nodes) -> Step {
     let Membership { voters, learners, .. } = group.membership;
     if !group.votes(old) || learners.is_empty() || voters.len().is_multiple_of(2) {
@@ -205,7 +223,8 @@ fn remove(group: &Group<'_>, old: ReplicaId, nodes: &Nodes) -> Step {
     }
 }
 
-/// The old replica ends, and the newcomer, if there is one, votes in its place.
+/// Returns the next step towards removing replica `old` and promoting `newcomer`, if there is one, in its
+/// place.
 fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> Step {
     let learner = newcomer.filter(|id| !group.votes(*id));
     if !group.votes(old) {
@@ -219,7 +238,8 @@ fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> St
         .chain(&learner);
     let lost = staying.clone().filter(|id| group.is_lost(**id)).count();
     if lost > 0 && lost * 2 >= staying.count() {
-        let why = "others were not heard for too long, and without this replica there would be no majority";
+        let why =
+            "other replicas are not responding, so the range would have no majority without this replica";
         return Step::End(Ending::Failed, why.to_owned());
     }
     if old == group.status.id {
@@ -228,7 +248,7 @@ fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> St
             (None, Some(learner)) => Step::Change(vec![MemberChange::Promote(learner)]),
             (None, None) => Step::End(
                 Ending::Failed,
-                "no other replica could lead: it is the only one that votes and has everything".to_owned(),
+                "the replica is the leader, and no other voter is up to date enough to take over".to_owned(),
             ),
         };
     }
@@ -236,8 +256,11 @@ fn replace(group: &Group<'_>, newcomer: Option<ReplicaId>, old: ReplicaId) -> St
     Step::Change(votes.into_iter().chain([MemberChange::Remove(old)]).collect())
 }
 
-/// What a group lacks that no operation is under way for, one replica after the other. An even number of voters bears no more failures
-/// than one voter less, and one more must answer: the last learner waits for a companion.
+/// Returns the next step for a group that has no operation in flight. Missing replicas are added one at a
+/// time.
+///
+/// An even number of voters tolerates no more failures than one voter less, but needs a larger majority. So a
+/// learner that would make the number even is not promoted until there is a second one.
 pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
     let group = Group::of(status);
     let membership = group.membership;
@@ -257,7 +280,7 @@ pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         (Step::Add(..), Some(lost)) => return Step::Change(vec![MemberChange::Remove(*lost)]),
         _ if !others.iter().all(|id| group.follows(*id)) => return Step::Wait,
         (Step::Add(..), None) => return otherwise,
-        _ => {} // those that are there vote, also if one is missing
+        _ => {} // Promote the existing learners even if a replica is missing.
     }
     let voters = odd((homes.len() - lost.len()).min(wanted));
     let promoted = others
@@ -270,12 +293,14 @@ pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
     }
 }
 
-/// The largest odd number up to this one.
+/// Returns the largest odd number that is not greater than `count`.
 fn odd(count: usize) -> usize {
     count - usize::from(count.is_multiple_of(2))
 }
 
-/// Of the nodes in reach without a replica of the range: where the fewest of its zone are, then the one that has the fewest.
+/// Chooses the node for a new replica among the reachable nodes that have none of this range. It prefers the
+/// failure domain with the fewest of the range's replicas, and then the node with the fewest replicas in
+/// total.
 fn add(homes: &BTreeSet<NodeId>, nodes: &Nodes) -> Step {
     let neighbours = |node: &NodeId| -> Vec<usize> {
         let places = &nodes.places[node];
@@ -293,7 +318,7 @@ fn add(homes: &BTreeSet<NodeId>, nodes: &Nodes) -> Step {
     let near = match (neighbours(&node).first(), nodes.places[&node].first()) {
         (Some(0), Some(Some(place))) => format!("no replica of the range is in `{place}` yet"),
         (Some(near), Some(Some(place))) => format!("`{place}` holds only {near} of the range's replicas"),
-        _ => "no node is farther from the other replicas".to_owned(),
+        _ => "no other node would spread the replicas more widely".to_owned(),
     };
     Step::Add(
         node,
@@ -319,7 +344,7 @@ mod tests {
         }
     }
 
-    /// Replica n lives on node n.
+    /// Returns the status of a group in which replica n is on node n.
     fn group(voters: &[u64], learners: &[u64]) -> Status {
         let all = || voters.iter().chain(learners).copied();
         Status {
@@ -465,7 +490,8 @@ mod tests {
         }
     }
 
-    /// Carries an operation out on a group whose replica 1 leads first, everything taking effect at once. What was done.
+    /// Runs an operation on a group that replica 1 leads at first, applying each step immediately. Returns
+    /// the steps and the final status.
     fn played(kind: OperationKind, node: u64, mut status: Status) -> (Vec<String>, Status) {
         let (planned, nodes) = (planned(kind, node), nodes(&[None; 5]));
         let mut story = Vec::new();

@@ -5,7 +5,8 @@ use crate::health::*;
 use flotilla_meta::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Nodes 1, 2, ... that are there, each in a zone of its own, and ranges 2 to 5 beside the meta group.
+/// Returns a cluster of `nodes` live nodes, each in its own zone. The meta group and ranges 2 to 5 have
+/// `replicas` replicas each.
 pub fn cluster(nodes: u64, replicas: u64) -> ClusterState {
     let node = |id: u64| Node {
         state: NodeState::Joined,
@@ -34,6 +35,7 @@ pub fn cluster(nodes: u64, replicas: u64) -> ClusterState {
     }
 }
 
+/// Marks `node` as unreachable, but not yet as lost.
 pub fn put_down(cluster_state: &mut ClusterState, node: u64) {
     cluster_state
         .nodes
@@ -42,13 +44,14 @@ pub fn put_down(cluster_state: &mut ClusterState, node: u64) {
         .health = Health::Silent(9);
 }
 
-/// The true state of a cluster. The meta group is on the nodes of the first range, and the other ranges have the IDs from 2 on.
+/// A model of a cluster's true state, from which tests derive survey results. The meta group is on the nodes
+/// of the first range, and the other ranges have the IDs from 2 on.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub(super) observer: u64,
     pub(super) nodes: BTreeMap<u64, NodeFacts>,
     pub(super) down: BTreeSet<u64>,
-    /// The directions in which no packet passes.
+    /// The broken links, as pairs of a sender and a receiver.
     pub(super) cuts: BTreeSet<(u64, u64)>,
     /// The leader and the replicas of each range.
     pub(super) ranges: BTreeMap<u64, (Option<u64>, Replicas)>,
@@ -75,6 +78,7 @@ impl Cluster {
         }
     }
 
+    /// Assigns zones to the nodes in ID order, one character of `zones` for each.
     pub fn zones(mut self, zones: &str) -> Cluster {
         for (node, zone) in self.nodes.values_mut().zip(zones.chars()) {
             node.zone = Some(zone.to_string());
@@ -82,25 +86,30 @@ impl Cluster {
         self
     }
 
+    /// Sets the membership state of `node`, and adds the node if it is new.
     pub fn state(mut self, node: u64, state: NodeState) -> Cluster {
         self.nodes.entry(node).or_default().state = state;
         self
     }
 
+    /// Stops `node`.
     pub fn down(mut self, node: u64) -> Cluster {
         self.down.insert(node);
         self
     }
 
+    /// Breaks the link from node `from` to node `to`.
     pub fn cut(mut self, from: u64, to: u64) -> Cluster {
         self.cuts.insert((from, to));
         self
     }
 
+    /// Sets the node that runs the survey.
     pub fn asking(self, observer: u64) -> Cluster {
         Cluster { observer, ..self }
     }
 
+    /// Returns the replicas of `range`, so that a test can change them.
     pub fn replicas(&mut self, range: u64) -> &mut Replicas {
         &mut self.ranges.get_mut(&range).expect("the range exists").1
     }
@@ -144,6 +153,7 @@ impl Cluster {
         }
     }
 
+    /// Returns the verdict on the facts that the observer finds.
     pub fn verdict(&self) -> Verdict {
         judge(self.facts())
     }

@@ -1,4 +1,4 @@
-//! The order of things, and what operators are told.
+//! Tests of the planner's priorities and of the messages for operators.
 
 use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::compose::{add_usage, hold};
@@ -14,7 +14,7 @@ use flotilla_meta::{NodeState, Operation, OperationKind, OperationState, Planned
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
-/// A cluster of live nodes, numbered from 1, in these zones.
+/// Returns a cluster of live nodes, numbered from 1, in these zones.
 pub(crate) fn cluster(zones: &[&str]) -> ClusterState {
     let node = |zone: &&str| Node {
         state: NodeState::Joined,
@@ -28,7 +28,7 @@ pub(crate) fn cluster(zones: &[&str]) -> ClusterState {
     }
 }
 
-/// With ranges from 2 on, each led by its first home.
+/// Adds ranges with IDs from 2 on and replicas on the given nodes. The first node of each range leads it.
 fn with(mut cluster_state: ClusterState, ranges: &[&[u64]]) -> ClusterState {
     for (id, homes) in (2..).zip(ranges) {
         let range = Range {
@@ -42,7 +42,7 @@ fn with(mut cluster_state: ClusterState, ranges: &[&[u64]]) -> ClusterState {
     cluster_state
 }
 
-/// With so many ranges on nodes 1, 2 and 3.
+/// Adds `count` ranges on nodes 1, 2 and 3.
 pub(crate) fn with_equal(cluster_state: ClusterState, count: usize) -> ClusterState {
     let homes: &[u64] = &[1, 2, 3];
     with(cluster_state, &vec![homes; count])
@@ -71,7 +71,8 @@ pub(crate) fn running(kind: OperationKind, range: u64, node: u64) -> Operation {
     }
 }
 
-/// `2: 3 -> 4` moves range 2's replica from node 3 to 4, `2: -3` ends it, `2: 3 leads`.
+/// Formats steps for comparison. `2: 3 -> 4` moves range 2's replica from node 3 to node 4, `2: -3` removes
+/// it, and `2: 3 leads` transfers leadership to node 3.
 fn told(steps: &[Planned]) -> Vec<String> {
     let told = steps.iter().map(|step| {
         let (range, node) = (step.group.0, step.node.0);
@@ -85,7 +86,7 @@ fn told(steps: &[Planned]) -> Vec<String> {
     told.collect()
 }
 
-/// The steps, without those that only balance.
+/// Returns the formatted repairs of the next plan, after checking the plan's invariants.
 fn repairs(cluster_state: &ClusterState) -> Vec<String> {
     let plan = plan(cluster_state);
     check(cluster_state, &plan);
@@ -112,12 +113,12 @@ fn repairs_come_in_the_order_of_urgency() {
     node(&mut cluster_state, 1).health = Health::Dead;
     node(&mut cluster_state, 2).state = NodeState::Leaving;
     let ranges: [&[u64]; 6] = [
-        &[4, 7, 8],       // two in one zone
-        &[4, 5, 6, 7],    // one too many
-        &[3, 4, 5],       // one without the label
-        &[2, 4, 6],       // one on a node that leaves
-        &[1, 5, 6, 7, 8], // one lost, and one more may be
-        &[1, 5, 6],       // one lost, and no other may be
+        &[4, 7, 8],       // two replicas in one zone
+        &[4, 5, 6, 7],    // a surplus replica
+        &[3, 4, 5],       // a replica on a node without the label
+        &[2, 4, 6],       // a replica on a leaving node
+        &[1, 5, 6, 7, 8], // a lost replica; tolerates one more failure
+        &[1, 5, 6],       // a lost replica; tolerates no more failures
     ];
     let cluster_state = with(cluster_state, &ranges);
     let order: Vec<String> = repairs(&cluster_state)
@@ -140,7 +141,7 @@ fn a_replica_goes_where_the_others_are_not_and_then_where_least_is() {
     let words = [
         "start node 3 again",
         "node 4 is drained",
-        "node 5 should not have more to do: its disk is nearly full",
+        "node 5 cannot take more load: its disk is nearly full",
     ];
     assert!(words.iter().all(|words| why.contains(words)), "{why}");
 }
@@ -194,7 +195,7 @@ fn a_surplus_waits_until_it_is_clear_who_is_lost() {
     node(&mut cluster_state, 4).health = Health::Silent(9);
     assert_eq!(repairs(&cluster_state), [""; 0]);
     assert!(
-        blocked(&cluster_state).contains("until node 4 is there again"),
+        blocked(&cluster_state).contains("until every replica on node 4 is available again"),
         "{}",
         blocked(&cluster_state)
     );
@@ -222,7 +223,7 @@ fn a_label_that_nobody_has_costs_no_replica() {
     cluster_state.settings.require = BTreeMap::from([("disk".to_owned(), "sdd".to_owned())]);
     assert_eq!(plan(&cluster_state).steps, []);
     assert!(
-        blocked(&cluster_state).contains("node 1 has no label disk=sdd"),
+        blocked(&cluster_state).contains("node 1 lacks the required label disk=sdd"),
         "{}",
         blocked(&cluster_state)
     );
@@ -250,7 +251,7 @@ fn the_meta_group_has_five_replicas_where_there_are_five_nodes() {
     );
 }
 
-/// Twelve ranges on three nodes, and a fourth that is empty.
+/// Returns a cluster with twelve ranges on three nodes, and a fourth node that is empty.
 fn uneven() -> ClusterState {
     with_equal(cluster(&["a", "a", "a", "a"]), 12)
 }
@@ -300,7 +301,7 @@ fn pausing_stops_what_only_balances() {
     assert_eq!(plan(&cluster_state).steps, []);
     node(&mut cluster_state, 1).health = Health::Dead;
     assert_eq!(plan(&cluster_state).steps.len(), COMING_MAX);
-    cluster_state.hold = "only 1 of 4 nodes was heard".to_owned();
+    cluster_state.hold = "only 1 of 4 nodes responded".to_owned();
     assert_eq!(plan(&cluster_state), Plan::default());
 }
 
@@ -326,7 +327,7 @@ fn a_range_that_was_moved_three_times_stays_and_is_reported() {
     assert_eq!(
         repairs(&cluster_state).len(),
         COMING_MAX,
-        "what must be is done nevertheless"
+        "repairs ignore the limit on moves"
     );
 }
 
@@ -343,7 +344,8 @@ fn a_busy_leader_hands_over_to_a_node_that_may_lead() {
     assert_eq!(plan(&cluster_state).steps, []);
 }
 
-/// Two nodes that lead so many ranges each, of which the first takes a fifth more requests, and one range more.
+/// Returns two nodes that lead `count` ranges each. Node 1's ranges get 20 % more requests, and it leads one
+/// additional range.
 fn busier(count: u64) -> ClusterState {
     let mut cluster_state = cluster(&["a", "b"]);
     for id in 0..=count * 2 {
@@ -438,7 +440,7 @@ fn a_range_says_why_it_is_where_it_is() {
         "{}",
         now.why
     );
-    cluster_state.hold = "only 2 of 6 nodes were heard lately".to_owned();
+    cluster_state.hold = "only 2 of 6 nodes responded recently".to_owned();
     assert_eq!(next(&cluster_state, 3).state, Outlook::Blocked);
     assert_eq!(explain_range(&cluster_state, 99), None);
 }
@@ -449,7 +451,7 @@ fn a_node_says_what_keeps_it_from_leaving() {
     node(&mut cluster_state, 3).state = NodeState::Leaving;
     cluster_state.settings.is_paused = true;
     let told = explain_node(&cluster_state, 3).unwrap();
-    assert!(told.outlook.contains("6 replicas must go"), "{}", told.outlook);
+    assert!(told.outlook.contains("6 replicas must move"), "{}", told.outlook);
     let states = told.kept_by.iter().map(|kept| kept.next.state);
     let planned = [Outlook::Planned; GOING_MAX].into_iter();
     assert!(states.eq(planned.chain([Outlook::Waiting; 2])), "{told:?}");
@@ -468,7 +470,7 @@ fn range(cluster_state: &mut ClusterState, id: u64) -> &mut Range {
     cluster_state.ranges.get_mut(&id).expect("it is there")
 }
 
-/// With the meta group on these nodes.
+/// Adds the meta group with replicas on `homes`.
 fn with_meta(cluster_state: ClusterState, homes: &[u64]) -> ClusterState {
     let mut cluster_state = with(cluster_state, &[homes]);
     let meta = cluster_state.ranges.remove(&2).expect("just made");
@@ -516,7 +518,7 @@ fn a_barred_replica_is_replaced_where_another_node_can_have_it() {
     range(&mut cluster_state, 2).barred = vec![2];
     assert_eq!(repairs(&cluster_state), ["2: 2 -> 4"]);
     cluster_state.nodes.remove(&4);
-    assert!(blocked(&cluster_state).contains("an audit has barred the replica on node 2"));
+    assert!(blocked(&cluster_state).contains("an audit has quarantined the replica on node 2"));
 }
 
 #[test]
@@ -536,7 +538,7 @@ fn a_move_names_the_nodes_that_it_did_not_choose() {
     node(&mut cluster_state, 3).health = Health::Dead;
     node(&mut cluster_state, 6).state = NodeState::Leaving;
     let inputs = &plan(&cluster_state).steps[0].inputs;
-    let others = "alternatives: node 5 is nearer to the other replicas, node 6 is leaving the cluster";
+    let others = "alternatives: node 5 would spread the replicas less widely, node 6 is leaving the cluster";
     assert!(inputs.ends_with(others), "{inputs}");
 }
 

@@ -4,41 +4,44 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// So many measurements make the average, if there is one a second: a new load counts half after a minute.
+/// The time constant of the moving average, in measurements. At one measurement per second, a change in load
+/// shows by half after a minute.
 const MEASUREMENTS: u32 = 90;
 
-/// An average that was not kept up for so long says nothing of the present.
+/// The time without a measurement after which the average is stale and starts again.
 const OLD: Duration = Duration::from_secs(30);
 
-/// What a node tells.
+/// A node's report on its replicas and on the load of the ranges that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// The ranges that it leads.
+    /// The usage of each range that the node leads.
     pub led: Vec<Used>,
-    /// How many replicas it has.
+    /// The number of replicas on the node.
     pub replicas: u64,
-    /// Ranges whose replica there is barred.
+    /// The ranges whose replica on the node is quarantined.
     pub barred: Vec<u64>,
-    /// How often it moved ranges to balance within the last hour, whenever it led the meta group.
+    /// The number of rebalancing moves, by range, that the node started within the last hour while it led the
+    /// meta group.
     pub moves: BTreeMap<u64, u32>,
 }
 
-/// A range as its leader sees it.
+/// The size, the load and the learners of a range, as reported by its leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Used {
     pub range: u64,
-    /// Of its keys and values; 0 while they are being counted.
+    /// The size of the range's keys and values in bytes, or 0 while it is still being measured.
     pub bytes: u64,
-    /// Per second.
+    /// The number of requests per second.
     pub requests: u64,
-    /// Nodes whose replicas do not vote.
+    /// The nodes whose replicas are learners.
     pub learners: Vec<u64>,
 }
 
-/// A range as it was told over the last minutes. Requests jump, and to move ranges for a moment's load would help nobody.
+/// The usage of a range, with its request rate averaged over the last few minutes. Request rates fluctuate,
+/// and a short burst is not worth moving a range for.
 #[derive(Debug, Default)]
 pub struct AverageUsage {
-    /// What was told last, but for requests, which are the average.
+    /// The latest report, with `requests` replaced by the moving average.
     pub(crate) used: Used,
     requests: f64,
     measurements: u32,
@@ -46,7 +49,7 @@ pub struct AverageUsage {
 }
 
 impl AverageUsage {
-    /// It is used like this now. The first measurements all count alike.
+    /// Adds a measurement to the average. The first `MEASUREMENTS` measurements all have equal weight.
     pub(crate) fn follow(&mut self, used: Used, now: Instant) {
         if self.told.replace(now).is_some_and(|told| now - told > OLD) {
             self.measurements = 0;

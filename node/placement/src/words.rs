@@ -1,15 +1,16 @@
-//! How nodes, sizes and shares are named in reasons.
+//! Formats lists of nodes, counts, sizes and percentages for messages.
 
 use flotilla_meta::limits::TEXT_BYTES_MAX;
 use multiraft::GroupId;
 
-/// So many nodes of a list are named.
+/// The maximum number of IDs that a message lists.
 const NAMED_MAX: usize = 8;
 const ALTERNATIVES_MAX: usize = 4;
-/// The meta group refuses longer texts; some bytes are for what is said around them.
+/// The maximum length of a text in bytes. The meta group rejects texts above `TEXT_BYTES_MAX`, and 64 bytes
+/// are reserved for words that are added around the text.
 const LONGEST: usize = TEXT_BYTES_MAX - 64;
 
-/// `node 2`, `nodes 1, 2 and 3`.
+/// Formats a list of node IDs, as in `node 2` or `nodes 1, 2 and 3`.
 pub(crate) fn nodes(ids: impl IntoIterator<Item = u64>) -> String {
     let ids: Vec<String> = ids.into_iter().map(|id| id.to_string()).collect();
     match &ids[..] {
@@ -23,7 +24,8 @@ pub(crate) fn nodes(ids: impl IntoIterator<Item = u64>) -> String {
     }
 }
 
-/// `; alternatives: node 4 has 9 replicas, node 5 is leaving`: the first few.
+/// Formats the first few nodes that were not chosen, as in `; alternatives: node 4 has 9 replicas, node 5 is
+/// leaving`.
 pub(crate) fn alternatives(others: impl Iterator<Item = String>) -> String {
     match others.take(ALTERNATIVES_MAX).collect::<Vec<_>>().join(", ") {
         none if none.is_empty() => "; alternatives: none".to_owned(),
@@ -31,24 +33,24 @@ pub(crate) fn alternatives(others: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// `1 replica`, `3 replicas`.
+/// Formats a count with its noun, as in `1 replica` or `3 replicas`.
 pub(crate) fn count(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
 }
 
-/// `64 MiB`.
+/// Formats a size in the largest binary unit that fits, rounded down, as in `64 MiB`.
 pub(crate) fn size(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     let fits = units.iter().enumerate().rev();
     let mut fits = fits.map(|(at, unit)| (bytes >> (10 * (at + 1)), unit));
     match fits.find(|(count, _)| *count > 0) {
         Some((count, unit)) => format!("{count} {unit}"),
-        None => format!("{bytes} bytes"),
+        None => count(bytes as usize, "byte"),
     }
 }
 
-/// `12 % more than the average`.
+/// Compares `weight` with `average`, as in `12 % more than the average`.
 pub(crate) fn beside(weight: i64, average: i64) -> String {
     if weight == 0 {
         return "nothing".to_owned();
@@ -60,7 +62,7 @@ pub(crate) fn beside(weight: i64, average: i64) -> String {
     }
 }
 
-/// Cut if it is longer than the meta group takes.
+/// Truncates `text` and appends `...` if it is too long for the meta group to accept.
 pub(crate) fn cut(mut text: String) -> String {
     if text.len() > LONGEST {
         let end = (0..=LONGEST - 3).rev().find(|end| text.is_char_boundary(*end));
@@ -70,7 +72,8 @@ pub(crate) fn cut(mut text: String) -> String {
     text
 }
 
-/// `node 2`, `nodes 2, 4`. Of a long list only the beginning is named.
+/// Formats IDs with their noun, as in `node 2` or `nodes 2, 4`. Lists the first eight IDs and counts the
+/// rest.
 pub fn named(what: &str, ids: &[u64]) -> String {
     let name = |id: &u64| match (what, GroupId(*id)) {
         ("range", GroupId::META) => "1 (the meta group)".to_owned(),
@@ -85,7 +88,7 @@ pub fn named(what: &str, ids: &[u64]) -> String {
     format!("{what}{plural} {}{more}", names.join(", "))
 }
 
-/// `1 range`, `3 ranges`.
+/// Formats a count with its noun, as in `1 range` or `3 ranges`.
 pub fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")

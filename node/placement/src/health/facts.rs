@@ -1,7 +1,8 @@
-//! The input of [`judge`](super::judge): the members of the cluster, its ranges, and what each node reports about itself.
+//! The input of [`judge`](super::judge): the members of the cluster, its ranges, and what each node reports
+//! about itself.
 //!
-//! These types travel as JSON between nodes and to the command line, so fields may be added. Ranges with equal replicas share one entry,
-//! which keeps a report small and the verdict cheap with thousands of ranges.
+//! These types travel as JSON between nodes and to the command line, so fields may be added. Ranges with
+//! equal replicas share one entry, which keeps a report small and the verdict cheap with thousands of ranges.
 
 use flotilla_meta::fault::{self, Fault};
 use flotilla_meta::{NodeState, Settings};
@@ -15,17 +16,19 @@ pub(crate) const META: u64 = multiraft::GroupId::META.0;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Facts {
-    /// The node that asked the others.
+    /// The node that ran the survey.
     pub observer: u64,
     /// All nodes by ID, including those that have left.
     pub nodes: BTreeMap<u64, NodeFacts>,
-    /// The ranges that are known to exist, including the meta group. A leader's report overrides the nodes that are listed here.
+    /// The ranges that are known to exist, including the meta group. A leader's report overrides the nodes
+    /// that are listed here.
     pub ranges: Vec<RangeHomes>,
     /// The number of replicas that the placement rules ask for.
     pub replicas: u8,
     /// Whether balancing is paused.
     pub is_paused: bool,
-    /// Whether the meta group confirmed the states of the nodes and the rules. If not, a drain may have been missed.
+    /// Whether the meta group confirmed the states of the nodes and the rules. If not, a drain may have been
+    /// missed.
     pub is_confirmed: bool,
 }
 
@@ -43,19 +46,19 @@ pub struct RangeHomes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeFacts {
-    /// Its membership state.
+    /// The node's membership state.
     pub state: NodeState,
-    /// Its failure domain: the value of the first label by which replicas are spread.
+    /// The node's failure domain, which is its value for the first spread label.
     pub zone: Option<String>,
-    /// The address of its HTTP port; empty if that is not known.
+    /// The node's HTTP address, or an empty string if it is not known.
     pub http: String,
-    /// Whether it joined a few seconds ago, so that its links may not be up yet.
+    /// Whether the node joined a few seconds ago, so that its links may not be up yet.
     pub is_new: bool,
     /// The seconds until the replicas of an unreachable node are replaced. With 0, the node counts as lost.
     pub replaced_in_seconds: Option<u64>,
     /// The seconds that are left of an announced maintenance window.
     pub maintenance_seconds: Option<u64>,
-    /// Its response to the survey.
+    /// The node's response to the survey.
     pub response: Response,
 }
 
@@ -89,15 +92,17 @@ pub enum Response {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeReport {
-    /// The nodes that answered a call from this node just now. A call needs both directions, so a one-way cut shows here too.
+    /// The nodes that answered a call from this node just now. A call needs both directions, so a one-way cut
+    /// shows here too.
     pub links: BTreeSet<u64>,
-    /// Set if the observer runs an older version, and only knows that this node misses replicas which other nodes do not miss.
+    /// Set if the observer runs an older version, which only knows that this node reports missing or lagging
+    /// replicas that other nodes do not see.
     pub misses_nodes: bool,
     /// The condition that keeps other nodes from relying on this node, if there is one.
     pub impairment: Option<Impairment>,
     /// Set if files of the node were deleted or moved. Its data may be gone once it stops.
     pub has_lost_files: bool,
-    /// The ranges whose replica on this node is barred.
+    /// The ranges whose replica on this node is quarantined.
     pub barred: BTreeSet<u64>,
     /// The ranges that this node leads.
     pub led: Vec<LedRanges>,
@@ -111,13 +116,14 @@ pub struct NodeReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Impairment {
-    /// Its disk is nearly full.
+    /// The node's disk is nearly full.
     FullDisk,
-    /// Its log writes do not finish, or its store is full and no checkpoint finishes. Idle ranges do not notice that.
+    /// The node's log writes do not finish, or its store is full and no checkpoint finishes. Idle ranges are
+    /// not affected by this, so they do not reveal it.
     StuckDisk,
-    /// Its log writes take so long that clients would time out if a range depended on it.
+    /// The node's log writes take so long that clients would time out if a range depended on it.
     SlowDisk,
-    /// Its process is about to exit.
+    /// The node's process is about to exit.
     Stopping,
     /// A worker did not respond, so the report may lack ranges that the node leads.
     #[serde(other)]
@@ -152,23 +158,23 @@ pub struct Replicas {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
-    /// It has stored the leader's log, or does so within a second.
+    /// The replica has stored the leader's log, or does so within a second.
     Current,
-    /// Its leader runs a version that does not report on followers at all.
+    /// The replica's leader runs a version that does not report on followers at all.
     Unreported,
-    /// It lacks entries.
+    /// The replica lacks entries.
     Lagging,
-    /// It waits for a snapshot.
+    /// The replica is waiting for a snapshot.
     Snapshot,
-    /// It does not answer its leader, although its node does.
+    /// The replica does not answer its leader, although its node is reachable.
     Silent,
-    /// Its node runs, but has no working link to the leader's node.
+    /// The replica's node runs, but has no working link to the leader's node.
     CutOff,
-    /// An audit has barred it.
+    /// An audit has quarantined the replica.
     Barred,
-    /// Its node did not answer.
+    /// The replica's node did not answer.
     Down,
-    /// Its state is not known.
+    /// The replica's state is not known.
     #[serde(other)]
     Unconfirmed,
 }
@@ -240,7 +246,8 @@ pub(super) fn group_by<T, K: Ord>(items: impl IntoIterator<Item = (T, K)>) -> BT
     groups
 }
 
-/// Returns the impairment that is among a node's faults, given in the words of [`fault::described`].
+/// Returns the impairment among a node's faults, if there is one. `unfit` lists the faults in the format of
+/// [`fault::described`].
 pub fn impairment(unfit: &str) -> Option<Impairment> {
     let known = [
         (Fault::FullDisk, Impairment::FullDisk),

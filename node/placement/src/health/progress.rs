@@ -1,8 +1,9 @@
 //! Decides from samples of a leader's status which of its replicas have caught up.
 //!
-//! A number of missing entries cannot tell lag from load: a follower of a busy range always lacks some, and a few large ones may take
-//! minutes to send. So the first sample fixes a target, the end of the leader's log, and a replica is current once it has stored that much.
-//! The caller decides how long it keeps sampling.
+//! The number of missing entries does not distinguish lag from load. A follower of a busy range always lacks
+//! some entries, and a few large ones may take minutes to send. So the first sample fixes a target, the end
+//! of the leader's log, and a replica is current once it has stored that much. The caller decides how long it
+//! keeps sampling.
 
 use super::facts::{ReplicaState, Replicas};
 use multiraft::{Index, Membership, ReplicaId, RoleKind, Sending, Status, Term};
@@ -20,8 +21,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Takes the first sample. Returns `None` if the replica does not lead. A follower that has not answered for longer than `silence_max`
-    /// is not current, whatever it has stored.
+    /// Takes the first sample. Returns `None` if the replica does not lead. A follower that has not answered
+    /// for longer than `silence_max` is not current, whatever it has stored.
     pub fn start(status: &Status, silence_max: Duration) -> Option<Progress> {
         if status.role != RoleKind::Leader {
             return None;
@@ -38,7 +39,8 @@ impl Progress {
         Some(progress)
     }
 
-    /// Takes another sample, and starts again if the term or the membership has changed. Returns `None` if the replica no longer leads.
+    /// Takes another sample, and starts again if the term or the membership has changed. Returns `None` if
+    /// the replica no longer leads.
     pub fn update(mut self, status: &Status) -> Option<Progress> {
         let is_same = status.hard_state.term == self.term && status.membership == self.membership;
         if !is_same || status.role != RoleKind::Leader {
@@ -68,7 +70,8 @@ impl Progress {
 
     /// Returns `true` if another sample could show that a voter on one of the `linked` nodes has caught up.
     pub fn is_pending(&self, linked: impl Fn(u64) -> bool) -> bool {
-        // With an even number of replicas, a learner may only be waiting for a companion, and then counts as a replica.
+        // With an even number of replicas, a learner may only be waiting for a second learner to be promoted
+        // with. It then counts as a replica.
         let has_idle_learner = self.membership.nodes.len().is_multiple_of(2);
         self.behind.iter().any(|(id, state)| {
             let is_learner = self.membership.learners.contains(id);

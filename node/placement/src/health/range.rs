@@ -1,4 +1,4 @@
-//! The health of one range: whether it serves, and whether it would still serve without certain nodes.
+//! Judges the health of one range: whether it serves, and whether it would still serve without certain nodes.
 
 use super::facts::{Facts, Impairment, ReplicaState, Replicas};
 use flotilla_meta::NodeState;
@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Whether a range serves requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// It has a leader, and a majority that has caught up.
+    /// The range has a leader, and a majority that has caught up.
     Serving,
-    /// It has a leader that reaches a majority, but writes wait until that majority has caught up.
+    /// The range has a leader that reaches a majority, but writes wait until that majority has caught up.
     CatchingUp,
-    /// Enough of its replicas reach each other, but none of them leads.
+    /// A majority of the range's replicas reach each other, but none of them leads.
     NoLeader,
-    /// Too few of its replicas reach each other.
+    /// Too few of the range's replicas reach each other to form a majority.
     NoMajority,
-    /// Its leader may be a node that did not report.
+    /// The state is unknown, because the range's leader may be a node that did not report.
     Unknown,
 }
 
@@ -24,15 +24,15 @@ pub enum Service {
 pub struct RangeHealth {
     /// The IDs of the ranges.
     pub ids: Vec<u64>,
-    /// The node that leads them.
+    /// The node that reports leading these ranges, if any does.
     pub leader: Option<u64>,
-    /// Whether they serve.
+    /// Whether these ranges serve requests.
     pub service: Service,
     /// The state of each replica, by node.
     pub states: BTreeMap<u64, ReplicaState>,
     /// The number of replicas that are present and have caught up.
     pub available: usize,
-    /// The number of arbitrary nodes that may stop.
+    /// The number of nodes, whichever they are, that may stop at the same time without stopping these ranges.
     pub spare: usize,
     /// The nodes without which the ranges would not serve, or might not.
     pub needed: BTreeSet<u64>,
@@ -43,7 +43,8 @@ pub struct RangeHealth {
 }
 
 impl RangeHealth {
-    /// Judges ranges from the report of their leader. `barred` holds the nodes whose replicas are barred.
+    /// Judges ranges from the report of their leader. `barred` holds the nodes whose replicas are
+    /// quarantined.
     pub(super) fn led(
         facts: &Facts,
         leader: u64,
@@ -91,7 +92,8 @@ impl RangeHealth {
         } else {
             Service::NoMajority
         };
-        // A learner counts only while it waits for a companion. Otherwise it would vote if it had caught up.
+        // A learner counts as available only while it waits for a second learner to be promoted with. Any
+        // other learner would be a voter if it had caught up.
         let is_waiting = range.states.len() < usize::from(facts.replicas);
         let present = range.nodes(is_present).into_iter();
         range.available = present
@@ -101,7 +103,7 @@ impl RangeHealth {
         range
     }
 
-    /// Judges ranges that no node reports to lead. All their replicas are taken for voters.
+    /// Judges ranges that no node reports leading. All their replicas are assumed to be voters.
     pub(super) fn leaderless(facts: &Facts, homes: &BTreeSet<u64>, barred: &BTreeSet<u64>) -> RangeHealth {
         let state = |node: u64| match facts.report(node) {
             _ if barred.contains(&node) => ReplicaState::Barred,
@@ -175,7 +177,8 @@ impl RangeHealth {
         };
     }
 
-    /// Returns `true` if the ranges are certain to serve once the nodes for which `is_lost` holds have stopped.
+    /// Returns `true` if the ranges are certain to serve once the nodes for which `is_lost` holds have
+    /// stopped.
     pub(super) fn survives(&self, facts: &Facts, is_lost: impl Fn(u64) -> bool) -> bool {
         let left = self.reliable.iter().copied().filter(|node| !is_lost(*node));
         let left: BTreeSet<u64> = left.collect();
@@ -186,8 +189,9 @@ impl RangeHealth {
         }
     }
 
-    /// Returns `true` if some of `nodes` are all linked to each other and form a majority. It is not enough that one node reaches a
-    /// majority, because a voter with a longer log refuses to vote for it. The search is greedy, so it may miss such a set.
+    /// Returns `true` if some of `nodes` are all linked to each other and form a majority. It is not enough
+    /// that one node reaches a majority, because a voter with a longer log refuses to vote for it. The search
+    /// is greedy, so it may miss such a set.
     fn has_connected_majority(&self, facts: &Facts, nodes: &BTreeSet<u64>) -> bool {
         let voters = || nodes.iter().filter(|node| self.votes(**node));
         voters().any(|first| {
@@ -231,7 +235,8 @@ impl RangeHealth {
         is_behind && self.leader.is_some() && self.votes(node)
     }
 
-    /// Returns `true` if the replica on `node` votes and its node runs, but it is catching up or cut off from the leader.
+    /// Returns `true` if the replica on `node` votes and its node runs, but it is catching up or cut off from
+    /// the leader.
     pub fn is_behind(&self, node: u64) -> bool {
         self.is_catching_up(node)
             || (self.votes(node) && self.states.get(&node) == Some(&ReplicaState::CutOff))

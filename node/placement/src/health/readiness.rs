@@ -1,12 +1,13 @@
-//! Derives from the verdict whether the observer should receive clients.
+//! Derives from the verdict whether the node that ran the survey is ready for clients (`/readyz`).
 //!
-//! A node is not ready if clients are better off with another node. A range that is down for everybody is no reason, because every node
-//! would then leave the load balancer and the remaining ranges would become unavailable too.
+//! A node is not ready if clients are better off with another node. A range that is down for all nodes does
+//! not count, because every node would then leave the load balancer and the remaining ranges would become
+//! unavailable too.
 
 use super::facts::{Impairment, META, ReplicaState};
 use super::range::{RangeHealth, Service};
 use super::verdict::Verdict;
-use crate::words::named;
+use crate::words::{counted, named};
 use flotilla_meta::NodeState;
 
 /// The share of ranges, in percent, that a ready node may be unable to serve.
@@ -15,7 +16,8 @@ const UNSERVED_PERCENT: usize = 5;
 /// The stage of a node's start. The conditions for readiness are stricter at first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The first seconds, in which other nodes may still be starting. The node waits for nearly all ranges.
+    /// The first seconds, in which other nodes may still be starting. The node is ready once nearly all
+    /// ranges have a leader.
     Connecting,
     /// The node has not been ready yet. It waits for the ranges that can elect a leader.
     Starting,
@@ -35,6 +37,7 @@ pub struct Readiness {
 }
 
 impl Readiness {
+    /// Runs the readiness checks for the node that produced `verdict`.
     pub fn of(verdict: &Verdict, stage: Stage) -> Readiness {
         let observer = verdict.facts.observer;
         let has_left = verdict
@@ -42,12 +45,14 @@ impl Readiness {
             .nodes
             .get(&observer)
             .is_some_and(|node| node.state == NodeState::Left);
-        // A node with a full disk cannot catch up until an operator acts, but it forwards requests as well as any other.
+        // A node with a full disk cannot catch up until an operator acts, but it forwards requests as well as
+        // any other.
         let is_full = verdict
             .facts
             .report(observer)
             .is_some_and(|it| it.impairment == Some(Impairment::FullDisk));
-        // While the links come up, a leader that has not seen this node yet says nothing about its progress.
+        // While the links come up, a leader that has not seen this node yet has no information on its
+        // progress.
         let is_unseen = |range: &RangeHealth| match range.states.get(&observer) {
             Some(state) => *state == ReplicaState::CutOff || range.service == Service::Unknown,
             None => false,
@@ -72,13 +77,15 @@ impl Readiness {
         }
     }
 
+    /// Returns `true` if all checks passed.
     pub fn is_ready(&self) -> bool {
         self.member.is_ok() && self.leaders.is_ok() && self.caught_up.is_ok()
     }
 }
 
 fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
-    // The verdict also has the ranges that other nodes report, but only the node's own route table routes requests.
+    // The verdict also has the ranges that other nodes report, but only the node's own route table routes
+    // requests.
     let mut routed = verdict.facts.ranges.iter().flat_map(|homes| &homes.ids);
     if routed.all(|id| *id == META) {
         return Err("no range is known yet".to_owned());
@@ -113,7 +120,8 @@ fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
     match held_against * 100 <= all * UNSERVED_PERCENT {
         true => Ok(()),
         false => Err(format!(
-            "{unserved} of {all} groups have no leader that this node reaches"
+            "this node reaches no leader for {unserved} of {}",
+            counted(all, "group")
         )),
     }
 }

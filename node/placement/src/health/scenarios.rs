@@ -1,4 +1,4 @@
-//! Tests of the verdict in typical situations, and a model of a cluster from which they take their facts.
+//! Tests of the verdict in typical situations. They take their facts from the cluster model in `testing.rs`.
 
 use super::readiness::{Readiness, Stage};
 use super::*;
@@ -187,7 +187,7 @@ fn one_replica_is_only_enough_if_the_cluster_never_had_more_nodes() {
         .state(2, NodeState::Left)
         .state(3, NodeState::Left)
         .verdict();
-    assert_eq!(recovered.problems, ["too few replicas in 1 of 1 ranges"]);
+    assert_eq!(recovered.problems, ["too few replicas in 1 of 1 range"]);
     assert_eq!((recovered.counts().short, recovered.counts().at_risk), (1, 1));
 }
 

@@ -1,7 +1,9 @@
-//! The one function that decides how healthy the cluster is. It is pure, and everything that shows health reads its result.
+//! Computes the verdict on the cluster's health. [`judge`] is a pure function, and everything that shows
+//! health reads its result.
 //!
-//! Only positive evidence counts. A replica is relied on if its leader has just confirmed its progress, its node has just answered, and the
-//! two nodes have just completed calls in both directions. So missing information can only make the verdict worse.
+//! Only positive evidence counts. A replica is relied on if its leader has just confirmed its progress, its
+//! node has just answered, and the two nodes have just completed calls in both directions. So missing
+//! information can only make the verdict worse.
 
 mod summary;
 
@@ -13,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A range that is frozen for this many seconds is a problem. An ordinary merge takes less.
 pub(super) const FROZEN_SECONDS: u64 = flotilla_meta::limits::LONG_FREEZE.as_secs();
 
-/// The names of the conditions of a range, as labels of a metric and on the page, in the order of [`Verdict::troubles`].
+/// The names of the conditions of a range, in the order of [`Verdict::troubles`]. They are used as metric
+/// labels and on the status page.
 pub const TROUBLES: [&str; 8] = [
     "no_leader",
     "no_majority",
@@ -32,7 +35,7 @@ pub struct Verdict {
     pub facts: Facts,
     /// The reasons why the cluster is not healthy, the worst first.
     pub problems: Vec<String>,
-    /// Conditions that an operator has ordered or that pass by themselves, such as a drain or a join.
+    /// Conditions that an operator has requested or that resolve by themselves, such as a drain or a join.
     pub notes: Vec<String>,
     /// The health of all ranges, including the meta group.
     pub ranges: Vec<RangeHealth>,
@@ -61,12 +64,12 @@ pub struct Counts {
     pub unknown: u64,
 }
 
-/// The best information about a range.
+/// The best available source of information about a range.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source<'a> {
-    /// No node reports that it leads the range, whose replicas are on these nodes.
+    /// No node reports that it leads the range. The range map lists its replicas on these nodes.
     Listed(&'a BTreeSet<u64>),
-    /// The report of this leader.
+    /// The ID of the node that leads the range, and its report on the replicas.
     Leader(u64, &'a Replicas),
 }
 
@@ -111,7 +114,8 @@ pub fn judge(facts: Facts) -> Verdict {
     verdict
 }
 
-/// Returns the source for each range. Of two nodes that claim to lead a range, the one with the higher term does.
+/// Returns the source for each range. If two nodes claim to lead a range, the report with the higher term is
+/// used.
 fn sources(facts: &Facts) -> BTreeMap<u64, Source<'_>> {
     let mut sources = BTreeMap::new();
     for RangeHomes { homes, ids } in &facts.ranges {
@@ -121,7 +125,8 @@ fn sources(facts: &Facts) -> BTreeMap<u64, Source<'_>> {
     for (node, report) in facts.reports() {
         for led in &report.led {
             for (id, term) in &led.ranges {
-                // A range that was merged away stays frozen, and keeps a leader until its replicas are deleted.
+                // A range that was merged away stays frozen, and keeps a leader until its replicas are
+                // deleted.
                 let is_merged = report.frozen.contains_key(id) && !sources.contains_key(id);
                 if !is_merged && terms.get(id).is_none_or(|known| known < term) {
                     terms.insert(*id, *term);
@@ -144,7 +149,8 @@ impl Verdict {
         self.is_serving() && !self.has_lost_files(node) && self.ranges_needing(node).is_empty()
     }
 
-    /// Returns the reasons why `node` must not stop. The list is empty exactly if [`Verdict::may_stop`] holds.
+    /// Returns the reasons why `node` must not stop. The list is empty exactly if [`Verdict::may_stop`]
+    /// holds.
     pub fn stop_blockers(&self, node: u64) -> Vec<String> {
         summary::stop_blockers(self, node)
     }
@@ -196,8 +202,9 @@ impl Verdict {
         ids
     }
 
-    /// Returns `true` if the ranges have fewer replicas than they should. A cluster that never had enough nodes for the rule is not short.
-    /// Nodes that have left count, so a cluster that was recovered from one node is short until it has grown again.
+    /// Returns `true` if the ranges have fewer available replicas than they should. Ranges are not short
+    /// merely because the cluster never had enough nodes for the rule. Nodes that have left count, so a
+    /// cluster that was recovered from one node is short until it has grown again.
     pub(super) fn is_short(&self, range: &RangeHealth) -> bool {
         let wanted = usize::from(self.facts.replicas).min(self.facts.nodes.len());
         range.available < wanted && range.service != Service::Unknown
@@ -231,6 +238,7 @@ impl Verdict {
         counts
     }
 
+    /// Returns the number of ranges in total and in each condition, without the meta group.
     pub fn counts(&self) -> Counts {
         let [
             no_leader,
@@ -255,7 +263,7 @@ impl Verdict {
         }
     }
 
-    /// Returns the node that leads a range with a majority.
+    /// Returns the node that leads the range, provided that it reaches a majority.
     pub fn leader(&self, id: u64) -> Option<u64> {
         self.range(id).filter(|range| range.has_leader())?.leader
     }

@@ -1,5 +1,5 @@
-//! Derives the condition of an order from the picture that it was checked against. The meta group enforces the
-//! condition when it applies the order (`meta/condition.rs`).
+//! Derives the condition of a command from the cluster state that it was checked against. The meta group
+//! enforces the condition when it applies the command (see `flotilla_meta::condition`).
 
 use super::nodes::absence;
 use crate::cluster_state::ClusterState;
@@ -7,10 +7,10 @@ use flotilla_meta::condition::{Majorities, node_digest};
 use flotilla_meta::{Command, Condition, NodeState, OperationKind, Planned, Settings};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the condition under which `command` is still as safe as it was in `picture`.
+/// Returns the condition under which `command` is still as safe as it was in `cluster_state`.
 ///
-/// Every order depends on the nodes' states, their required labels and the settings. An operation also depends
-/// on its ranges, and an order that lets a node stop depends on the ranges that need the node.
+/// Every command depends on the nodes' states, their required labels and the settings. An operation also
+/// depends on its ranges, and a command that lets a node stop depends on the ranges that need the node.
 pub fn condition_for(cluster_state: &ClusterState, command: &Command) -> Condition {
     let placed_by = |settings: &Settings| -> Vec<String> {
         let names = settings.spread.iter().chain(settings.require.keys());

@@ -1,4 +1,4 @@
-//! Orders about nodes: to stop one for a while, to take one out, to label one.
+//! Checks admin requests that drain, decommission, replace or label a node.
 
 use super::{
     AdminError, BY_HAND, Decision, ErrorKind, NodeAction, after, aside, check_room, check_view, conflict,
@@ -24,14 +24,19 @@ pub(super) fn weigh(
         .get(&id)
         .is_some_and(|node| node.state == NodeState::Left);
     if has_left && matches!(action, NodeAction::Decommission | NodeAction::Replace) {
-        // An order may be repeated, also to wait for it.
+        // Repeating the request is not an error, because an operator may repeat it to wait for its
+        // completion.
         return Ok(Decision::already(format!("node {id} has left already")));
     }
     let state = known(cluster_state, id)?.state;
     match action {
-        NodeAction::Drain | NodeAction::Undrain | NodeAction::Stay if cluster_state.nodes[&id].is_declared_lost() => {
-            Err(conflict(format!("node {id} was declared lost by `flotilla debug recover`"))
-                .hint("wipe its disk, and add the machine as a new node with an unused id"))
+        NodeAction::Drain | NodeAction::Undrain | NodeAction::Stay
+            if cluster_state.nodes[&id].is_declared_lost() =>
+        {
+            Err(
+                conflict(format!("node {id} was declared lost by `flotilla debug recover`"))
+                    .hint("wipe its disk, and add the machine as a new node with an unused ID"),
+            )
         }
         NodeAction::Drain => match cluster_state.maintenance_left(id) {
             Some(left) => Ok(in_maintenance(id, left)),
@@ -40,10 +45,11 @@ pub(super) fn weigh(
         NodeAction::Undrain => undrain(id, state),
         NodeAction::Stay => Ok(stay(cluster_state, id, state)),
         NodeAction::Replace if is_up(cluster_state, id) => Err(conflict(format!(
-            "node {id} was heard a moment ago: only one that is down is replaced"
+            "node {id} was reachable a moment ago, and only a node that is down can be replaced"
         ))
         .hint(format!(
-            "if it has just stopped, try again in a few seconds; `flotilla node decommission {id}` takes it out while it works"
+            "if it has just stopped, try again in a few seconds; to remove a running node, use `flotilla \
+             node decommission {id}`"
         ))),
         NodeAction::Decommission | NodeAction::Replace => take_out(cluster_state, id, state),
     }
@@ -65,7 +71,7 @@ fn drain(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<Deci
                 .values()
                 .filter(|range| range.leader == Some(id));
             let says = format!(
-                "node {id} is to lead nothing: other nodes take over {}. Its replicas stay",
+                "node {id} is being drained: other nodes take over the leadership of {}. Its replicas stay",
                 counted(leads.count(), "range")
             );
             Ok(Decision::send(set(id, NodeState::Draining), says))
@@ -73,8 +79,8 @@ fn drain(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<Deci
     }
 }
 
-/// Answers a plain drain of a node in maintenance. The announcement stays, because without it a node that is down
-/// could be replaced at once.
+/// Answers a plain drain of a node in maintenance. The announcement stays, because without it a node that is
+/// down could be replaced at once.
 fn in_maintenance(id: u64, left: Duration) -> Decision {
     Decision::already(format!(
         "node {id} is draining already, for maintenance that ends in {}. The drain ends at that time too. \
@@ -98,7 +104,7 @@ pub(super) fn maintain(
             spoken(duration)
         );
         return Err(AdminError::new(ErrorKind::Usage, why)
-            .hint("give the order again later to extend the maintenance"));
+            .hint("run the command again later to extend the maintenance"));
     }
     let drained = drain(cluster_state, id, known(cluster_state, id)?.state)?;
     let says = format!(
@@ -128,7 +134,7 @@ fn stay(cluster_state: &ClusterState, id: u64, state: NodeState) -> Decision {
             let planned = cluster_state.running.iter().map(|operation| &operation.planned);
             let node = NodeId(id);
             if let count @ 1.. = planned.filter(|it| it.takes_replica_off(node)).count() {
-                says += &format!(". Cancelled: {} away from it", counted(count, "move"));
+                says += &format!(". Cancelled {} away from the node", counted(count, "move"));
             }
             Decision::send(Command::Stay { node }, says)
         }
@@ -151,15 +157,15 @@ fn take_out(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<D
         .filter(|range| range.homes.contains(&id));
     let command = set(id, NodeState::Leaving);
     if replicas.clone().next().is_none() && !is_up(cluster_state, id) {
-        // Nothing depends on it, however few nodes are heard.
-        let says = format!("node {id} leaves for good: it has no replicas");
+        // No range depends on the node, so removing it is safe even if few nodes are reachable.
+        let says = format!("node {id} leaves the cluster permanently; it has no replicas to move");
         return Ok(Decision::send(command, says));
     }
     check_view(cluster_state)?;
     check_majorities(cluster_state, id, NodeAction::Decommission)?;
     check_operations(cluster_state, id, NodeAction::Decommission)?;
     let mut says = format!(
-        "node {id} leaves for good, once other nodes have its {}",
+        "node {id} leaves the cluster permanently, once other nodes have taken over its {}",
         counted(replicas.count(), "replica")
     );
     let then = after(cluster_state, &command);
@@ -171,7 +177,8 @@ fn take_out(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<D
     Ok(Decision::send(command, says))
 }
 
-/// Returns a warning if ranges tolerate the loss of any one zone as they are placed `now`, but not in the `end`.
+/// Returns a warning if ranges tolerate the loss of any one zone as they are placed `now`, but not in the
+/// `end`.
 fn zone_warning(now: &ClusterState, end: &ClusterState) -> Option<String> {
     let exposed: BTreeSet<u64> = redundancy::zone_dependence(now).into_values().flatten().collect();
     let losses = redundancy::zone_dependence(end)
@@ -190,10 +197,11 @@ fn zone_warning(now: &ClusterState, end: &ClusterState) -> Option<String> {
     })
 }
 
-/// Refuses an order that the scheduler would not complete. Returns the forecast for the ranges that are on the node.
+/// Refuses a decommission that the scheduler could not complete. Otherwise returns the predicted final state
+/// of the ranges that are on the node.
 fn check_way_out(mut then: ClusterState, id: u64) -> Result<ClusterState, AdminError> {
     then.ranges.retain(|_, range| range.homes.contains(&id));
-    then.settings.is_paused = true; // only what must be
+    then.settings.is_paused = true; // Forecast only repairs.
     let (_, end, mut blocked) = forecast(&then, usize::MAX);
     blocked.retain(|blocked| end.ranges[&blocked.range].homes.contains(&id));
     let Some(first) = blocked.first() else {
@@ -201,11 +209,11 @@ fn check_way_out(mut then: ClusterState, id: u64) -> Result<ClusterState, AdminE
     };
     let ranges: Vec<u64> = blocked.iter().map(|blocked| blocked.range).collect();
     let why = format!(
-        "{} could not leave node {id}: {}",
+        "{} could not be moved off node {id}: {}",
         named("range", &ranges),
         first.why
     );
-    Err(conflict(why).hint("`flotilla range explain` says what keeps each node from having a range"))
+    Err(conflict(why).hint("`flotilla range explain` shows why each node cannot take a replica of a range"))
 }
 
 /// Refuses to let a node stop if a range will need it once an operation in flight is done.
@@ -234,7 +242,10 @@ fn check_operations(cluster_state: &ClusterState, id: u64, action: NodeAction) -
                 "range {} would have no majority without node {id} after operation {number} ({kind})",
                 planned.group.0
             );
-            let hint = format!("wait until the range is complete, or `flotilla ops cancel {number}`");
+            let hint = format!(
+                "wait until the range has all its replicas, or cancel the operation with \
+                 `flotilla ops cancel {number}`"
+            );
             return Err(conflict(why + &aside(&absent)).hint(hint));
         }
     }
@@ -251,14 +262,15 @@ fn set(id: u64, state: NodeState) -> Command {
 
 fn is_leaving(id: u64) -> AdminError {
     conflict(format!("node {id} is leaving")).hint(format!(
-        "`flotilla node decommission {id} --cancel` takes that back"
+        "to cancel the decommission, run `flotilla node decommission {id} --cancel`"
     ))
 }
 
-/// Refuses to go on if ranges could decide nothing once this node stops. Draining nodes may stop at any time, too.
+/// Refuses the request if any range would lose its majority once node `id` stops. Draining nodes count as
+/// stopped, because they may stop at any time.
 fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<(), AdminError> {
     let verdict = redundancy::verdict(cluster_state);
-    // Its only voter can be moved as long as it is there.
+    // A range's only voter can be moved off the node as long as the node is up.
     let can_go =
         |range: &Range| action != NodeAction::Drain && range.voters().eq([id]) && is_up(cluster_state, id);
     let mut ranges = verdict.ranges_needing(id);
@@ -276,10 +288,13 @@ fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -
     );
     let hint = match absent.is_empty() {
         true => {
-            "they have too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla balance rules --replicas`"
+            "there are too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla \
+             balance rules --replicas`"
         }
         false => {
-            "start those nodes again, let them catch up, repair their links, give them space, or end their drain (`flotilla node undrain`). One that is lost is replaced first (`flotilla node replace`); a majority that is lost for good needs `flotilla debug recover`"
+            "start those nodes again, let them catch up, repair their links, free up disk space, or end \
+             their drain (`flotilla node undrain`). Replace a lost node first (`flotilla node replace`). If \
+             a majority is permanently lost, use `flotilla debug recover`"
         }
     };
     Err(conflict(why + &aside(&absent)).hint(lost::advice_or(cluster_state, &ranges, hint)))
@@ -287,8 +302,8 @@ fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -
 
 /// Returns the ranges in the map that have no majority without this node and those that are draining already.
 ///
-/// The verdict finds these, too, unless its survey is older than the map. The order's condition accepts every
-/// replica set in the map, so none of them may go unchecked.
+/// The verdict finds these too, unless its survey is older than the map. The request's condition accepts
+/// every replica set in the map, so none of them may go unchecked.
 fn shared_with_drained(cluster_state: &ClusterState, id: u64) -> Vec<u64> {
     let may_stop = |home: &u64| {
         let node = cluster_state.nodes.get(home);
@@ -303,7 +318,7 @@ fn shared_with_drained(cluster_state: &ClusterState, id: u64) -> Vec<u64> {
     shared.map(|(number, _)| *number).collect()
 }
 
-/// Why a node is not to be counted on; None: it is.
+/// Returns the reason why a node cannot be relied on for a majority, or `None` if it can.
 pub(super) fn absence(cluster_state: &ClusterState, id: u64) -> Option<String> {
     let is_draining = cluster_state
         .nodes
@@ -328,7 +343,7 @@ pub(super) fn label(
     };
     let then = after(cluster_state, &command);
     if then.nodes[&id].labels.len() > LABELS_MAX {
-        return Err(conflict(format!("a node has at most {LABELS_MAX} labels")));
+        return Err(conflict(format!("a node can have at most {LABELS_MAX} labels")));
     }
     let can_host = |cluster_state: &ClusterState| {
         obstacle(&cluster_state.settings, id, &cluster_state.nodes[&id]).is_none()
@@ -338,7 +353,7 @@ pub(super) fn label(
     }
     let said = labels.iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
-        None => format!("{name} is taken back"),
+        None => format!("{name} is removed"),
     });
     let says = format!("labels of node {id}: {}", said.collect::<Vec<_>>().join(", "));
     Ok(Decision::send(command, says))

@@ -1,5 +1,5 @@
-//! Submits orders to a real meta state machine, while other orders and background work come in between the
-//! check and the apply.
+//! Submits admin requests to a real meta state machine, while other requests and background work are applied
+//! between the check and the apply.
 
 use super::*;
 use crate::compose::compose;
@@ -11,7 +11,8 @@ use multiraft::{NodeId, ReplicaId, Stamp};
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Poll, Waker};
 
-/// A meta group with nodes 1 to 5. Range 2 is on nodes 1, 2 and 3, and ranges 3 and 4 are on nodes 3, 4 and 5.
+/// A meta group with nodes 1 to 5. Range 2 is on nodes 1, 2 and 3, and ranges 3 and 4 are on nodes 3, 4 and
+/// 5.
 #[derive(Clone)]
 struct Meta {
     rows: RefCell<BTreeMap<Bytes, Bytes>>,
@@ -131,12 +132,12 @@ impl Meta {
     }
 }
 
-/// A channel that calls `between` with the number of the attempt after it has read each picture.
+/// A channel that calls `between` with the number of the attempt each time it has read the cluster state.
 struct Race<'a> {
     meta: &'a Meta,
     between: &'a dyn Fn(u64),
     attempts: Cell<u64>,
-    /// Whether the cluster has nodes that cannot apply conditional orders.
+    /// Whether the cluster has nodes that cannot apply conditional commands.
     is_mixed: bool,
 }
 
@@ -227,13 +228,14 @@ fn orders() -> Vec<AdminRequest> {
     ]
 }
 
-/// Returns the pairs of orders that end differently at the same time than one after the other.
+/// Returns the pairs of requests whose result differs between running concurrently and running one after the
+/// other.
 fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)> {
     let (orders, mut found) = (orders(), Vec::new());
     let pairs = orders
         .iter()
         .flat_map(|first| orders.iter().map(move |second| (first, second)));
-    // An order that is refused or has no effect changes nothing, so it counts as having come first.
+    // A request that is refused or has no effect changes nothing, so it counts as having come first.
     let has_effect = |order| weigh(&start.cluster_state(), order).is_ok_and(|it| it.command.is_some());
     for (winner, loser) in pairs.filter(|(_, loser)| has_effect(loser)) {
         let (serial, racing) = (start.clone(), start.clone());

@@ -1,4 +1,4 @@
-//! Orders about single ranges: one replica more, less or elsewhere, another leader.
+//! Checks admin requests that add, remove or move a replica, transfer leadership, or merge two ranges.
 
 use super::{
     AdminError, BY_HAND, Change, Decision, ErrorKind, aside, check_view, conflict, is_majority, known,
@@ -6,12 +6,12 @@ use super::{
 };
 use crate::cluster_state::{ClusterState, Node, Range, answers, is_up};
 use crate::lost;
-use crate::words::named;
+use crate::words::{counted, named};
 use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::{Command, NodeState, OperationKind, Planned};
 use multiraft::{GroupId, NodeId};
 
-/// A range, and what is known around it.
+/// The range that a request refers to, together with the cluster state.
 struct At<'a> {
     cluster_state: &'a ClusterState,
     id: u64,
@@ -26,7 +26,7 @@ pub(super) fn weigh(
 ) -> Result<Decision, AdminError> {
     let range = cluster_state.ranges.get(&id).ok_or_else(|| {
         AdminError::new(ErrorKind::NotFound, format!("there is no range {id}"))
-            .hint("`flotilla range ls` lists them")
+            .hint("`flotilla range ls` lists the ranges")
     })?;
     let at = At {
         cluster_state,
@@ -51,8 +51,8 @@ impl At<'_> {
     fn add(&self, to: Option<u64>) -> Result<Decision, AdminError> {
         let (id, wanted) = (self.id, wanted(self.cluster_state, self.id));
         if self.range.homes.len() >= wanted {
-            let why = format!("range {id} has all {wanted} replicas that it should have");
-            let hint = format!("`flotilla range move-replica {id} --from NODE` moves one");
+            let why = format!("range {id} already has its {}", counted(wanted, "replica"));
+            let hint = format!("to move a replica, use `flotilla range move-replica {id} --from NODE`");
             return Err(conflict(why).hint(hint));
         }
         let to = self.target(to, None)?;
@@ -87,13 +87,13 @@ impl At<'_> {
             absent.extend(draining.iter().map(|home| format!("node {home} is draining")));
             absent.extend(behind.iter().map(|home| format!("node {home} has not caught up")));
             return Err(conflict(why + &aside(&absent)).hint(format!(
-                "`flotilla range move-replica {id} --from {from}` moves it instead"
+                "move the replica instead: `flotilla range move-replica {id} --from {from}`"
             )));
         }
         let wanted = wanted(self.cluster_state, id);
         let then = match others.len() < wanted {
             true => format!(
-                ". It then has {} of {wanted}, and gets another one by itself",
+                ". It then has {} of {wanted} replicas, and gets a new one automatically",
                 others.len()
             ),
             false => String::new(),
@@ -125,7 +125,7 @@ impl At<'_> {
         if self.range.leader == Some(to) {
             return Ok(Decision::already(format!("node {to} leads range {id} already")));
         }
-        let says = format!("node {to} is to lead range {id}");
+        let says = format!("leadership of range {id} moves to node {to}");
         Ok(self.plan(OperationKind::TransferLeader, to, says))
     }
 
@@ -136,8 +136,8 @@ impl At<'_> {
             .next
             .and_then(|next| Some((next, cluster_state.ranges.get(&next)?)));
         let Some((next, range)) = next else {
-            let why = format!("no range that is known begins where range {id} ends");
-            return Err(conflict(why).hint("`flotilla range ls` lists them in key order"));
+            let why = format!("no known range starts where range {id} ends");
+            return Err(conflict(why).hint("`flotilla range ls` lists the ranges in key order"));
         };
         let right = At {
             cluster_state,
@@ -147,8 +147,8 @@ impl At<'_> {
         right.check_ready(None)?;
         if range.bytes > MERGED_BYTES_MAX {
             let (holds, most) = (range.bytes >> 20, MERGED_BYTES_MAX >> 20);
-            let why = format!("range {next} holds {holds} MiB, and no more than {most} are merged");
-            return Err(conflict(why).hint("its keys would be out of service for too long"));
+            let why = format!("range {next} holds {holds} MiB, but the limit for a merge is {most} MiB");
+            return Err(conflict(why).hint("its keys would be unavailable for too long during the merge"));
         }
         let says = format!("range {next} will be merged into range {id}");
         let into = GroupId(id);
@@ -168,13 +168,16 @@ impl At<'_> {
         Decision::send(Command::Begin(planned), says)
     }
 
-    /// Refuses a range that cannot change now, or is not what the operator looked at.
+    /// Refuses the request if the range cannot change now, or if it no longer has the `generation` that the
+    /// operator specified.
     fn check_ready(&self, generation: Option<u64>) -> Result<(), AdminError> {
         check_view(self.cluster_state)?;
         let (id, now) = (self.id, self.range.generation);
         if let Some(then) = generation.filter(|then| *then != now) {
-            let why = format!("range {id} has generation {now} by now, not {then}");
-            return Err(conflict(why).hint(format!("look at it again: `flotilla range show {id}`")));
+            let why = format!("range {id} is at generation {now}, not {then}");
+            return Err(
+                conflict(why).hint(format!("check its current state with `flotilla range show {id}`"))
+            );
         }
         let mut running = self.cluster_state.running.iter();
         if let Some(other) = running.find(|other| other.planned.involves(GroupId(id))) {
@@ -212,7 +215,7 @@ impl At<'_> {
             .iter()
             .filter(|home| !answers(self.cluster_state, self.range, **home));
         let why = |home: &u64| match is_up(self.cluster_state, *home) {
-            true => format!("the replica on node {home} is barred"),
+            true => format!("the replica on node {home} is quarantined"),
             false => format!("node {home} is down"),
         };
         down.map(why).collect()
@@ -226,17 +229,19 @@ impl At<'_> {
         Err(conflict(why).hint(format!("it has replicas on {}", named("node", &self.range.homes))))
     }
 
-    /// The node that a replica goes to: the one that is named, if it can have it, or the best one.
+    /// Returns the target node for a new replica. That is the `named` node if it is eligible, or the best
+    /// node if none is named.
     fn target(&self, named: Option<u64>, leaving: Option<u64>) -> Result<u64, AdminError> {
         let id = named.map_or_else(|| self.best(leaving), Ok)?;
         let node = known(self.cluster_state, id)?;
         if let Some(why) = self.unfit_to_host(id, node) {
-            return Err(conflict(why).hint("without a node, the best one is chosen"));
+            return Err(conflict(why).hint("omit the target node to have the best one chosen"));
         }
         self.check_spread(id, node, leaving).map(|()| id)
     }
 
-    /// Refuses to bring replicas nearer to each other than they are, or have to be: the scheduler would take that back.
+    /// Refuses a target that spreads the replicas less widely than they are now and than another node would.
+    /// The scheduler would undo such a move.
     fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), AdminError> {
         let (cluster_state, crowd) = (self.cluster_state, self.crowding(node, leaving));
         let old = leaving.and_then(|from| cluster_state.nodes.get(&from));
@@ -260,9 +265,10 @@ impl At<'_> {
         let mut labels = cluster_state.settings.spread.iter().zip(least.iter().zip(&crowd));
         let (label, _) = labels
             .find(|(_, (least, crowd))| least < crowd)
-            .expect("one is less");
+            .expect("`least` is less than `crowd` for some label");
         let why = format!(
-            "node {id} is in the same {label} as another replica of range {}: on node {other} they are farther apart",
+            "node {id} is in the same {label} as another replica of range {}; node {other} would spread the \
+             replicas more widely",
             self.id
         );
         Err(conflict(why).hint(format!(
@@ -285,7 +291,8 @@ impl At<'_> {
             .or_else(full)
     }
 
-    /// Whoever keeps the replicas apart best, and then has the fewest.
+    /// Returns the best eligible node for a new replica. It prefers a node without faults, then the widest
+    /// spread, and then the fewest replicas.
     fn best(&self, leaving: Option<u64>) -> Result<u64, AdminError> {
         let nodes = self.cluster_state.nodes.iter();
         let able = nodes
@@ -316,7 +323,8 @@ impl At<'_> {
         })
     }
 
-    /// With how many of the replicas that stay the node shares each label that should differ.
+    /// Returns, for each spread label, how many of the range's replicas share the value that `node` has. The
+    /// replica on `leaving` is not counted.
     fn crowding(&self, node: &Node, leaving: Option<u64>) -> Vec<usize> {
         let homes = self.range.homes.iter().filter(|home| Some(**home) != leaving);
         let homes: Vec<&Node> = homes
@@ -332,7 +340,8 @@ impl At<'_> {
         self.cluster_state.settings.spread.iter().map(shared).collect()
     }
 
-    /// The replica's node that leads the fewest ranges, but for the one that leads this one.
+    /// Returns the best target for a leadership transfer, which is the eligible follower whose node leads the
+    /// fewest ranges.
     fn successor(&self) -> Result<u64, AdminError> {
         let homes = self.range.homes.iter().copied();
         let others: Vec<u64> = homes.filter(|home| self.range.leader != Some(*home)).collect();
@@ -356,10 +365,10 @@ impl At<'_> {
         let node = self.cluster_state.nodes.get(&id)?;
         match node.state {
             _ if !is_up(self.cluster_state, id) => Some(format!("node {id} is down")),
-            _ if self.range.learners.contains(&id) => Some(format!("the replica on node {id} does not vote")),
-            _ if self.range.barred.contains(&id) => Some(format!("the replica on node {id} is barred")),
+            _ if self.range.learners.contains(&id) => Some(format!("the replica on node {id} is a learner")),
+            _ if self.range.barred.contains(&id) => Some(format!("the replica on node {id} is quarantined")),
             NodeState::Joined if node.unfit.is_empty() => None,
-            NodeState::Joined => Some(format!("node {id} should lead nothing: {}", node.unfit)),
+            NodeState::Joined => Some(format!("node {id} is unfit to lead: {}", node.unfit)),
             state => Some(format!("node {id} is {state}")),
         }
     }

@@ -1,4 +1,4 @@
-//! Orders about how replicas are placed.
+//! Checks admin requests that change the placement rules or the balancer's settings.
 
 use super::{AdminError, Decision, ErrorKind, after, check_room, conflict};
 use crate::cluster_state::{ClusterState, Node};
@@ -7,18 +7,19 @@ use flotilla_meta::limits::{LABELS_MAX, SPREAD_MAX};
 use flotilla_meta::{Command, Settings};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is to change of the settings; None: nothing.
+/// A change to the placement settings. A field that is `None` keeps its current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// Replicas of a range.
+    /// The number of replicas of each range.
     pub replicas: Option<u8>,
-    /// Labels by whose values replicas are kept apart.
+    /// The labels that define failure domains. A range's replicas are spread over different values of these
+    /// labels.
     pub spread: Option<Vec<String>>,
     /// Labels that a node must have to get replicas.
     pub require: Option<BTreeMap<String, String>>,
-    /// Whether nothing is moved only to balance.
+    /// Whether rebalancing is paused. Repairs continue in either case.
     pub is_paused: Option<bool>,
-    /// With no more ranges than this, none are merged by themselves.
+    /// The minimum number of ranges that automatic merges leave.
     pub ranges: Option<u32>,
 }
 
@@ -32,10 +33,10 @@ pub(super) fn weigh(cluster_state: &ClusterState, rules: &Rules) -> Result<Decis
         ranges: rules.ranges.unwrap_or(now.ranges),
     };
     if settings == *now {
-        return Ok(Decision::already(format!("it is so already: {settings}")));
+        return Ok(Decision::already(format!("already set: {settings}")));
     }
     check_numbers(&settings)?;
-    // The rule that a cluster begins with holds as soon as there are such labels.
+    // The default spread rule is always accepted. It takes effect as soon as nodes have its labels.
     let known = [&now.spread[..], &Settings::default().spread].concat();
     let mut new = settings.spread.iter().filter(|label| !known.contains(label));
     new.try_for_each(|label| check_spread(cluster_state, label))?;
@@ -43,10 +44,10 @@ pub(super) fn weigh(cluster_state: &ClusterState, rules: &Rules) -> Result<Decis
     let says = match settings.replicas {
         same if same == now.replicas => settings.to_string(),
         more if more > now.replicas => {
-            format!("{settings}: the leaders of ranges add those that are missing")
+            format!("{settings}: the leader of each range adds the missing replicas")
         }
         1 => format!("{settings}: all other replicas are deleted, and the loss of any disk then loses data"),
-        _ => format!("{settings}: the other replicas are deleted"),
+        _ => format!("{settings}: the surplus replicas are deleted"),
     };
     let command = Command::Configure(settings);
     if moves {
@@ -59,7 +60,7 @@ fn check_numbers(settings: &Settings) -> Result<(), AdminError> {
     let why = if settings.replicas.is_multiple_of(2) || settings.replicas > 7 {
         "a range has 1, 3, 5 or 7 replicas: an even number tolerates no more failures than the odd number below it".to_owned()
     } else if settings.spread.len() > SPREAD_MAX {
-        format!("replicas are kept apart by at most {SPREAD_MAX} labels")
+        format!("replicas can be spread by at most {SPREAD_MAX} labels")
     } else if settings.require.len() > LABELS_MAX {
         format!("at most {LABELS_MAX} labels can be required")
     } else {
@@ -68,7 +69,7 @@ fn check_numbers(settings: &Settings) -> Result<(), AdminError> {
     Err(AdminError::new(ErrorKind::Usage, why))
 }
 
-/// Refuses a label that keeps nothing apart.
+/// Refuses a spread label that some serving node lacks, or that has the same value on all of them.
 fn check_spread(cluster_state: &ClusterState, label: &str) -> Result<(), AdminError> {
     let serving = cluster_state.nodes.iter().filter(|(_, node)| node.state.serves());
     let value = |node: &Node| node.labels.get(label).cloned();
@@ -79,15 +80,17 @@ fn check_spread(cluster_state: &ClusterState, label: &str) -> Result<(), AdminEr
         .collect();
     if let [first, ..] = without[..] {
         let why = format!(
-            "no label {label} on {}: replicas cannot be kept apart by it",
+            "no label {label} on {}, so replicas cannot be spread by it",
             named("node", &without)
         );
-        return Err(conflict(why).hint(format!("`flotilla node label {first} {label}=...` gives it one")));
+        return Err(conflict(why).hint(format!(
+            "set the label with `flotilla node label {first} {label}=...`"
+        )));
     }
     let values: BTreeSet<String> = serving.filter_map(|(_, node)| value(node)).collect();
     match values.len() {
         0 | 1 => Err(conflict(format!(
-            "all nodes have the same {label}: replicas cannot be kept apart by it"
+            "all nodes have the same {label}, so replicas cannot be spread by it"
         ))),
         _ => Ok(()),
     }

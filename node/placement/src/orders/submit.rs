@@ -1,5 +1,8 @@
-//! Submits an order: checks it against a picture, and sends it with the condition that the picture still holds.
-//! If another order came first, it is checked again. The command line, the node and the simulator share this.
+//! Submits an admin request to the meta group.
+//!
+//! The request is checked against the current cluster state, and sent with the condition that this state
+//! still holds. If a conflicting change was applied first, the request is checked again. The command line,
+//! the node and the simulator share this code.
 
 use super::conditions::condition_for;
 use super::{AdminError, AdminRequest, BY_HAND, Decision, ErrorKind, refusal, weigh};
@@ -7,40 +10,45 @@ use crate::cluster_state::ClusterState;
 use flotilla_meta::{Answer, Command, Ending, Failed, NodeState, Refused};
 use multiraft::NodeId;
 
-/// The number of times that an order is checked before it fails. An attempt is repeated only after a conflicting
-/// change, so this many simultaneous orders all get an answer. Waiting between attempts would not help.
+/// The number of times that a request is checked before it fails. An attempt is repeated only after a
+/// conflicting change, so this many simultaneous requests all get an answer. Waiting between attempts would
+/// not help.
 const ATTEMPTS_MAX: usize = 200;
 
 /// The connection to the meta group.
 pub trait Channel {
-    /// A refused order, or a failed request.
+    /// The error for a refused admin request, or for a failure to reach the meta group.
     type Error: From<AdminError>;
 
-    /// Returns the current picture.
+    /// Returns the current cluster state.
     fn cluster_state(&self) -> impl Future<Output = Result<ClusterState, Self::Error>>;
 
-    /// Returns the meta group's answer, or `None` if the command was not sent because a node is too old for it.
+    /// Sends `command`, and returns the meta group's answer. Returns `None` if the command was not sent
+    /// because a node is too old for it.
     fn send(&self, command: &Command) -> impl Future<Output = Result<Option<Answer>, Self::Error>>;
 
-    /// Writes a refusal to the journal. Errors are ignored, because the operator gets the refusal in any case.
+    /// Writes a refusal to the journal. Errors are ignored, because the operator gets the refusal in any
+    /// case.
     fn record(&self, refusal: &Command) -> impl Future<Output = ()> {
         async move { drop(self.send(refusal).await) }
     }
 }
 
-/// An order that was applied, or that had nothing to change.
+/// An admin request that was applied, or that had nothing to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Submitted {
     /// The result of the last check.
     pub decision: Decision,
-    /// The ID of the operation that the order began.
+    /// The ID of the operation that the request started, if it started one.
     pub operation: Option<u64>,
 }
 
-/// Checks `order` and has the meta group apply it.
+/// Checks the admin request `order`, and has the meta group apply it.
 ///
 /// # Errors
-/// Fails if the order is refused in the latest picture, or if a request fails.
+///
+/// Fails if the request is refused in the latest cluster state, if it keeps conflicting with other changes,
+/// or if `channel` fails.
 pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Submitted, C::Error> {
     let mut conflict = String::new();
     for _ in 0..ATTEMPTS_MAX {
@@ -66,8 +74,10 @@ pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Sub
             }
         }
     }
-    let why = format!("the order conflicted with other changes {ATTEMPTS_MAX} times; last: {conflict}");
-    let failure = AdminError::new(ErrorKind::TimedOut, why).hint("nothing was changed; give the order again");
+    let why =
+        format!("the request conflicted with other changes {ATTEMPTS_MAX} times; last conflict: {conflict}");
+    let failure =
+        AdminError::new(ErrorKind::TimedOut, why).hint("nothing was changed; run the command again");
     Err(failure.into())
 }
 
@@ -86,7 +96,7 @@ async fn send_checked<C: Channel>(
     answer.ok_or_else(|| AdminError::new(ErrorKind::Failed, Failed::Outdated.to_string()).into())
 }
 
-/// Does what `Command::Stay` does, with commands that older nodes know.
+/// Cancels a decommission like `Command::Stay`, but with separate commands that older nodes support.
 async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<Answer>, C::Error> {
     let stay = Command::SetNode {
         node,
@@ -111,10 +121,12 @@ async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<A
     Ok(answer)
 }
 
-/// Returns the ID of the operation that the answer to an order reports, if it reports one.
+/// Returns the ID of the operation that the meta group started, if `answer` reports one.
 ///
 /// # Errors
-/// Fails with the matching exit code if the meta group refused the order.
+///
+/// Fails with the matching [`ErrorKind`] if the meta group refused the command, or if the answer is
+/// unexpected.
 pub fn operation_of(answer: Answer) -> Result<Option<u64>, AdminError> {
     match answer {
         Answer::Begun(id) => Ok(Some(id)),

@@ -1,4 +1,4 @@
-//! What is refused, and what becomes of the rest.
+//! Tests of which admin requests are refused, and of the commands that the others produce.
 
 use super::*;
 use crate::testing::{cluster, put_down};
@@ -30,7 +30,7 @@ fn rules(cluster_state: &ClusterState, rules: Rules) -> Result<Decision, AdminEr
     weigh(cluster_state, &AdminRequest::Rules(rules))
 }
 
-/// Why an order is refused, with its code.
+/// Returns the error kind and the message of a refused request.
 fn refused(outcome: Result<Decision, AdminError>) -> (ErrorKind, String) {
     let failure = outcome.expect_err("it is refused");
     (failure.kind, failure.message)
@@ -40,7 +40,7 @@ fn why(outcome: Result<Decision, AdminError>) -> String {
     refused(outcome).1
 }
 
-/// The state that a node comes to; None: nothing is sent.
+/// Returns the state that the request gives the node, or `None` if no command is sent.
 fn becomes(outcome: Result<Decision, AdminError>) -> Option<NodeState> {
     outcome
         .expect("it is not refused")
@@ -106,7 +106,7 @@ fn a_node_drains_and_leads_again() {
     assert_eq!(
         becomes(action(&cluster_state, 2, NodeAction::Drain)),
         None,
-        "to say it twice does no harm"
+        "repeating a drain changes nothing"
     );
     assert_eq!(
         becomes(action(&cluster_state, 2, NodeAction::Undrain)),
@@ -229,7 +229,7 @@ fn only_a_node_that_is_down_is_replaced() {
     let mut cluster_state = cluster(4, 3);
     assert_eq!(
         why(action(&cluster_state, 3, NodeAction::Replace)),
-        "node 3 was heard a moment ago: only one that is down is replaced"
+        "node 3 was reachable a moment ago, and only a node that is down can be replaced"
     );
     put_down(&mut cluster_state, 3);
     assert_eq!(
@@ -247,10 +247,10 @@ fn only_a_node_that_is_down_is_replaced() {
 #[test]
 fn who_hears_few_nodes_moves_nothing() {
     let mut cluster_state = cluster(4, 3);
-    cluster_state.hold = "only 1 of 4 nodes were heard".to_owned();
+    cluster_state.hold = "only 1 of 4 nodes responded".to_owned();
     let expected = (
         ErrorKind::NotHealthy,
-        "nothing is moved now: only 1 of 4 nodes were heard".to_owned(),
+        "all moves are suspended: only 1 of 4 nodes responded".to_owned(),
     );
     assert_eq!(refused(action(&cluster_state, 1, NodeAction::Drain)), expected);
     assert_eq!(
@@ -280,7 +280,7 @@ fn a_range_that_changes_or_has_changed_is_left_alone() {
         refused(weigh(&cluster_state, &order(2, 2))),
         (
             ErrorKind::Conflict,
-            "range 2 has generation 3 by now, not 2".to_owned()
+            "range 2 is at generation 3, not 2".to_owned()
         )
     );
     cluster_state.running.push(Operation {
@@ -322,7 +322,7 @@ fn a_replica_is_added_only_where_one_is_missing() {
     let mut cluster_state = cluster(4, 3);
     assert_eq!(
         why(change(&cluster_state, Change::Add { to: None })),
-        "range 2 has all 3 replicas that it should have"
+        "range 2 already has its 3 replicas"
     );
     place(&mut cluster_state, 2, &[1, 2]);
     assert_eq!(
@@ -398,7 +398,7 @@ fn a_replica_that_is_needed_is_not_removed() {
     let decision = change(&cluster_state, Change::Remove { from: 3 }).unwrap();
     assert_eq!(
         decision.says,
-        "range 2 loses its replica on node 3. It then has 2 of 3, and gets another one by itself"
+        "range 2 loses its replica on node 3. It then has 2 of 3 replicas, and gets a new one automatically"
     );
     assert_eq!(
         why(change(&cluster_state, Change::Remove { from: 4 })),
@@ -439,7 +439,7 @@ fn only_a_healthy_replica_takes_over() {
     cluster_state.nodes.get_mut(&2).unwrap().unfit = "its disk is slow".to_owned();
     assert_eq!(
         why(to(&cluster_state, None)),
-        "no other node can lead range 2 (node 2 should lead nothing: its disk is slow, node 3 is draining)"
+        "no other node can lead range 2 (node 2 is unfit to lead: its disk is slow, node 3 is draining)"
     );
     put_down(&mut cluster_state, 3);
     assert_eq!(why(to(&cluster_state, Some(3))), "node 3 is down");
@@ -474,7 +474,10 @@ fn labels_change_unless_too_few_nodes_have_the_required_ones() {
         node: 2,
         labels: many.collect(),
     };
-    assert_eq!(why(weigh(&cluster_state, &order)), "a node has at most 16 labels");
+    assert_eq!(
+        why(weigh(&cluster_state, &order)),
+        "a node can have at most 16 labels"
+    );
 }
 
 #[test]
@@ -490,7 +493,7 @@ fn rules_that_cannot_be_met_are_refused() {
     assert_eq!(
         rules(&cluster_state, replicas(3)).unwrap().command,
         None,
-        "it is so already"
+        "the rule is already set"
     );
     let spread = |labels: &[&str]| Rules {
         spread: Some(labels.iter().map(|label| (*label).to_owned()).collect()),
@@ -502,11 +505,11 @@ fn rules_that_cannot_be_met_are_refused() {
     bare.nodes.values_mut().for_each(|node| node.labels.clear());
     assert!(
         rules(&bare, spread(&["zone"])).is_ok(),
-        "it can be as it was in the beginning"
+        "the default rule can always be restored"
     );
     assert_eq!(
         why(rules(&cluster_state, spread(&["zone", "rack"]))),
-        "no label rack on nodes 1, 2, 3: replicas cannot be kept apart by it"
+        "no label rack on nodes 1, 2, 3, so replicas cannot be spread by it"
     );
     for node in cluster_state.nodes.values_mut() {
         node.labels.insert("rack".to_owned(), "7".to_owned());
@@ -539,7 +542,7 @@ fn a_lost_node_without_replicas_is_taken_out_however_few_are_heard() {
     let mut cluster_state = cluster(4, 3);
     (1..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
     put_down(&mut cluster_state, 4);
-    cluster_state.hold = "only 1 of 4 nodes were heard".to_owned();
+    cluster_state.hold = "only 1 of 4 nodes responded".to_owned();
     assert_eq!(
         becomes(action(&cluster_state, 4, NodeAction::Replace)),
         Some(NodeState::Leaving)
@@ -553,7 +556,7 @@ fn a_decommission_that_the_scheduler_would_not_finish_is_refused() {
     (1..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
     let why = why(action(&cluster_state, 3, NodeAction::Decommission));
     assert!(
-        why.contains("could not leave node 3") && why.contains("node 4 is drained"),
+        why.contains("could not be moved off node 3") && why.contains("node 4 is drained"),
         "{why}"
     );
 }
@@ -604,7 +607,7 @@ fn taking_out_the_last_node_of_a_third_zone_warns() {
     assert!(!says(&cluster_state, 1, NodeAction::Decommission).contains("Warning"));
     put_down(&mut cluster_state, 3);
     assert!(says(&cluster_state, 3, NodeAction::Replace).contains(warning));
-    // Two zones have no tolerance to give up.
+    // A cluster with two zones did not tolerate the loss of a zone before, so there is no warning.
     assert!(!says(&zoned("aabb", &[1, 2, 3]), 1, NodeAction::Decommission).contains("Warning"));
     // The meta group shrinks from five voters to three, one in each zone.
     let mut five = zoned("abcab", &[1, 2, 3]);

@@ -1,16 +1,16 @@
-//! Recovers the order from a command that an older command line sends without a condition, so that the node can
-//! check it again and submit it with one.
+//! Recovers the admin request from a command that an older command line sends without a condition, so that
+//! the node can check the request again and submit it with one.
 //!
-//! The command alone does not always show the order. `Configure` holds all settings, not only the changed ones,
-//! and `undrain` sends the same command as `decommission --cancel`. The picture that the client last received
-//! resolves both.
+//! The command alone does not always identify the request. `Configure` holds all settings, not only the
+//! changed ones, and `undrain` sends the same command as `decommission --cancel`. The cluster state that the
+//! client last received resolves both ambiguities.
 
 use super::{AdminRequest, Change, NodeAction, Rules};
 use crate::cluster_state::ClusterState;
 use flotilla_meta::{Command, NodeState, OperationKind, Planned, Settings};
 use std::collections::BTreeSet;
 
-/// The parts of a picture that are needed to interpret a client's command.
+/// The parts of a cluster state that are needed to interpret a client's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Baseline {
     settings: Settings,
@@ -18,6 +18,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
+    /// Extracts the baseline from the cluster state that is sent to a client.
     pub fn of(cluster_state: &ClusterState) -> Baseline {
         let nodes = cluster_state.nodes.iter();
         let leaving = nodes.filter(|(_, node)| node.state == NodeState::Leaving);
@@ -27,7 +28,7 @@ impl Baseline {
         }
     }
 
-    /// Returns the order that leads to `command` in this baseline, or `None` if no order does.
+    /// Returns the admin request that produces `command` in this baseline, or `None` if no request does.
     pub fn order_of(&self, command: &Command) -> Option<AdminRequest> {
         Some(match command {
             Command::SetNode { node, state, .. } => {
@@ -65,7 +66,8 @@ impl Baseline {
     }
 }
 
-/// Returns the order for exactly this operation. It keeps the chosen node, which the client reports to its user.
+/// Returns the admin request for exactly this operation. It keeps the chosen node, which the client reports
+/// to its user.
 fn range_order(planned: &Planned) -> Option<AdminRequest> {
     let (node, to) = (planned.node.0, Some(planned.node.0));
     let change = match planned.kind {

@@ -1,5 +1,7 @@
-//! Evens out the load: replicas first, then who leads. Each step takes from the node that has most what makes the greatest difference, and
-//! `score.rs` says why that ends.
+//! Plans the steps that rebalance replicas and leaders.
+//!
+//! The search is greedy. Each step takes the most loaded node, and moves the replica or the leadership that
+//! improves the balance most. `score.rs` explains why this terminates.
 
 use super::Plan;
 use super::repair::alternatives;
@@ -10,18 +12,19 @@ use flotilla_meta::OperationKind;
 use multiraft::{GroupId, NodeId};
 use std::cmp::Reverse;
 
-/// A range that was moved so often within an hour stays: moving it does not help.
+/// The maximum number of rebalancing moves of one range within an hour. If a range reaches this limit, moving
+/// it evidently does not help.
 pub(crate) const MOVES_OF_A_RANGE_MAX: u32 = 3;
 
-/// How much is gained, by which range, and who takes it.
+/// The best step found so far: its gain, the index of the range, and the index of the target node.
 type Best = Option<(i128, usize, usize)>;
 
-/// Moves replicas from nodes that have much to nodes that have little.
+/// Plans replica moves from heavily loaded nodes to lightly loaded ones.
 pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     let load = |node: &Site<'_>| node.replicas;
     let average = planning.average(|node| node.may_take, load);
     let mut stuck = vec![false; planning.ranges.len()];
-    // A node whose disk is full is the first that needs relief.
+    // A node with a full disk is unfit to lead, but it must still be able to give replicas away.
     let gives =
         |site: &Site<'_>| site.may_lead || (site.is_live && site.flaw.is_none() && site.node.is_full());
     let (mut held, mut done) = (
@@ -56,7 +59,7 @@ pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     }
 }
 
-/// Lets nodes that lead little lead more.
+/// Plans leadership transfers from nodes with a high leader load to nodes with a low one.
 pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     let load = |node: &Site<'_>| node.leaders;
     let average = planning.average(|node| node.may_lead, load);
@@ -87,8 +90,9 @@ pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     }
 }
 
-/// The node that has most of those that have clearly more than others, and could still give something away. Nodes that should lead nothing
-/// do so by themselves, and others lose what they have to repairs.
+/// Returns the most loaded node that is not `done` and has clearly more load than `least`. Callers mark unfit
+/// nodes as done from the start, because those give up leadership by themselves or lose their replicas
+/// through repairs.
 fn next(
     planning: &PlanningState<'_>,
     done: &[bool],
@@ -100,7 +104,8 @@ fn next(
     givers.max_by_key(|node| (load(&planning.nodes[*node]).weight.total(), Reverse(*node)))
 }
 
-/// The least that any of the nodes has, of each part. No node can take anything with a greater gain than one that had only this.
+/// Returns the minimum weight of `nodes`, part by part. No real node yields a greater gain as a target than a
+/// node with this weight would.
 fn least<'n>(
     planning: &PlanningState<'_>,
     nodes: impl Iterator<Item = &'n usize>,
@@ -110,11 +115,11 @@ fn least<'n>(
     weights.reduce(Weight::least).unwrap_or_default()
 }
 
-/// Nodes in one place that replicas may come to now.
+/// The nodes in one failure domain that can receive a replica now.
 struct Takers {
     place: Place,
     nodes: Vec<usize>,
-    /// The least that any of them has, of each part.
+    /// The minimum weight of these nodes, part by part.
     least: Weight,
 }
 
@@ -133,7 +138,8 @@ fn takers(planning: &PlanningState<'_>) -> Vec<Takers> {
     takers.collect()
 }
 
-/// Ranges that can do without being looked after, by node that has a replica.
+/// Returns, for each node, the ranges on it that may be rebalanced. Such a range has all its replicas
+/// available, and is neither busy nor in backoff.
 fn whole(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
     let mut held = vec![Vec::new(); planning.nodes.len()];
     for (at, placed) in planning.ranges.iter().enumerate() {
@@ -145,8 +151,8 @@ fn whole(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
     held
 }
 
-/// Ranges whose leader may change, by node that leads. The meta group's stays: the scheduler runs there, and would forget for how long
-/// ranges have been cold.
+/// Returns, for each node, the ranges that it leads and whose leadership may be transferred. The meta group
+/// is excluded, because the scheduler runs on its leader and would forget how long ranges have been idle.
 fn led_by(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); planning.nodes.len()];
     for (at, placed) in planning.ranges.iter().enumerate() {
@@ -159,7 +165,8 @@ fn led_by(planning: &PlanningState<'_>) -> Vec<Vec<usize>> {
     led
 }
 
-/// The replica whose move helps most. Those that would go if they had not been moved so often are marked.
+/// Returns the move away from node `from` that improves the balance most. Marks in `stuck` the ranges that
+/// would move if they had not reached `MOVES_OF_A_RANGE_MAX`.
 fn best_move(
     planning: &PlanningState<'_>,
     from: usize,
@@ -183,7 +190,8 @@ fn best_move(
             let is_better = gain > best.map_or(0, |(gain, ..)| gain);
             (is_better && is_worth_it(has, taker, replica, average)).then_some(gain)
         };
-        // Few ranges are worth a look at each place, and few of those at each node.
+        // Prune with lower bounds: skip the range if even the best possible target gains too little, and then
+        // skip failure domains in the same way.
         if gain_with(least, &best).is_none() {
             continue;
         }
@@ -205,7 +213,7 @@ fn best_move(
     best
 }
 
-/// The leader whose change helps most.
+/// Returns the leadership transfer away from node `from` that improves the balance most.
 fn best_transfer(planning: &PlanningState<'_>, from: usize, led: &[usize], average: &Weight) -> Best {
     let has = &planning.nodes[from].leaders.weight;
     let mut best: Best = None;
@@ -227,7 +235,7 @@ fn can_lead(planning: &PlanningState<'_>, at: usize, home: usize) -> bool {
     planning.nodes[home].may_lead && planning.votes(at, home) && planning.answers(at, home)
 }
 
-/// Who else could have led, and what spoke against it.
+/// Describes the range's other replicas as alternative leaders, and why each was not chosen.
 fn other_successors(planning: &PlanningState<'_>, at: usize, named: [usize; 2]) -> String {
     let others = planning.ranges[at]
         .homes
@@ -241,12 +249,12 @@ fn other_successors(planning: &PlanningState<'_>, at: usize, named: [usize; 2]) 
                 site.id,
                 words::count(site.leaders.count, "range")
             ),
-            false => format!("node {} cannot lead it now", site.id),
+            false => format!("node {} cannot lead the range now", site.id),
         }
     }))
 }
 
-/// The name of what is balanced, and how to read it from a node.
+/// The name of the balanced quantity, and a function that reads it from a node.
 type Measure = (&'static str, fn(&Site<'_>) -> Load);
 
 /// Returns the inputs and the reason of a step from one node to another.
@@ -264,9 +272,9 @@ fn describe(
     let part = (0..PARTS.len()).max_by_key(ahead).unwrap_or_default();
     let beside = |weight: &Weight| words::beside(weight.parts[part], average.parts[part]);
     let inputs = format!(
-        "the range holds {} and serves {} requests per second",
+        "the range holds {} and serves {} per second",
         words::size(range.bytes),
-        range.requests
+        words::count(range.requests as usize, "request")
     );
     let (giver_id, taker_id) = (from.id, to.id);
     let reason = match part {
@@ -287,7 +295,7 @@ fn describe(
 
 fn restless(moves: u32) -> String {
     format!(
-        "it was moved {moves} times within the last hour to balance the cluster, and stays where it is for now: its load changes faster \
-         than moves can follow"
+        "the range was moved {moves} times in the last hour and is not rebalanced for now, because its load \
+         changes faster than moves can follow"
     )
 }

@@ -1,5 +1,7 @@
-//! What must be moved, whether balancing is paused or not: replicas on nodes that are lost, leave, or lack a label; replicas too many;
-//! replicas that could be farther apart.
+//! Plans repairs, which run even while balancing is paused.
+//!
+//! A repair moves or removes a replica that is quarantined, or whose node is lost, is leaving or lacks a
+//! required label. Repairs also remove surplus replicas, and spread replicas over more failure domains.
 
 use super::Plan;
 use crate::cluster_state::{Health, Node};
@@ -11,35 +13,37 @@ use multiraft::NodeId;
 use std::cmp::Reverse;
 use std::fmt::Write;
 
-/// Obstacles that a sentence names.
+/// The maximum number of unavailable nodes that one message lists.
 const NAMED_MAX: usize = 4;
 
-/// Why a replica must go, the most urgent first.
+/// The reason why a replica must move or be removed. The variants are ordered by urgency, the most urgent
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
-    /// Its node does not do.
+    /// The replica cannot stay on its node.
     Flaw(Flaw),
-    /// There are more than there should be.
+    /// The range has more replicas than it should.
     Surplus,
-    /// Another node is farther from the others.
+    /// Moving the replica would spread the range over more failure domains.
     Crowded,
 }
 
-/// A replica that must go. In the order of urgency.
+/// A replica that must move or be removed. Sorting puts the most urgent needs first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Need {
     pub(crate) cause: Cause,
-    /// How many live replicas more may fail before the range stops.
+    /// The number of further replica failures that the range tolerates.
     spare: usize,
-    /// The range.
+    /// The index of the range.
     at: usize,
-    /// The node that it is on.
+    /// The index of the node that has the replica.
     from: usize,
-    /// None takes its place.
+    /// Whether the replica is removed without a replacement.
     ends: bool,
 }
 
-/// Begins what can be begun now. False: some of it finds no room, so nothing should be moved only to balance.
+/// Adds all repairs that can start now to `plan`. Returns `false` if a repair has to wait for the limits on
+/// concurrent moves, in which case no replica should be moved to rebalance.
 pub(crate) fn repair(planning: &mut PlanningState<'_>, plan: &mut Plan) -> bool {
     let mut needs = Vec::new();
     for at in 0..planning.ranges.len() {
@@ -59,7 +63,8 @@ pub(crate) fn repair(planning: &mut PlanningState<'_>, plan: &mut Plan) -> bool 
     are_begun
 }
 
-/// What the range needs most, or why it cannot have it.
+/// Returns the most urgent repair that the range needs, if any. An error is a message that says why the range
+/// is blocked.
 pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Need>, String> {
     let placed = &planning.ranges[at];
     let (count, live) = (placed.homes.len(), planning.live(at));
@@ -81,7 +86,8 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
     if count > planning.wanted(at) {
         let from = worst.map_or_else(|| least_useful(planning, at), |(_, home)| home);
         let cause = worst.map_or(Cause::Surplus, |(flaw, _)| Cause::Flaw(flaw));
-        // Who is silent may come back, and who is there may be needed until that is clear.
+        // While another replica is unavailable, keep the available ones. They may be needed until it is clear
+        // whether that replica comes back.
         let is_lost = cause != Cause::Surplus && !planning.answers(at, from);
         return match live < count && !is_lost {
             true => Err(unsure(planning, at, from)),
@@ -96,13 +102,13 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
             }
         }
         Some((flaw, from)) => Ok(Some(of(Cause::Flaw(flaw), from, false))),
-        None if live < count => Ok(None), // it comes back, or is lost soon
+        None if live < count => Ok(None), // The missing replica comes back or soon counts as lost.
         None => Ok(crowded(planning, at).map(|from| of(Cause::Crowded, from, false))),
     }
 }
 
-/// Whether the range bears as many failures without this replica: of an even number one is a learner, which takes its place, or a voter
-/// that adds nothing.
+/// Returns `true` if the range tolerates as many failures without the replica on `from`. With an even number
+/// of replicas, one is either a learner that can be promoted or a voter that adds no fault tolerance.
 fn is_dispensable(planning: &PlanningState<'_>, at: usize, from: usize) -> bool {
     let homes = &planning.ranges[at].homes;
     let mut others = homes.iter().filter(|home| **home != from);
@@ -111,22 +117,23 @@ fn is_dispensable(planning: &PlanningState<'_>, at: usize, from: usize) -> bool 
 }
 
 impl PlanningState<'_> {
-    /// Nodes that a replica of the range could come to, if nothing else came to them.
+    /// Returns the nodes that could receive a replica of the range, ignoring the limit on incoming moves.
     pub(crate) fn free(&self, at: usize) -> impl Iterator<Item = usize> {
         let homes = &self.ranges[at].homes;
         let nodes = (0..).zip(&self.nodes).filter(|(_, node)| node.may_take);
         nodes.map(|(at, _)| at).filter(|node| !homes.contains(node))
     }
 
-    /// Whether one of these nodes has no replica of the range.
+    /// Returns `true` if at least one of `nodes` has no replica of the range.
     fn is_free(&self, at: usize, nodes: &[usize]) -> bool {
         let homes = &self.ranges[at].homes;
         nodes.iter().any(|node| !homes.contains(node))
     }
 }
 
-/// Returns the replica whose removal hurts least. In order of importance: it does not vote, its node is drained
-/// and may stop, other replicas are in its zone, it does not lead, and its node has much to do.
+/// Returns the node whose replica is the best one to remove. The criteria, in order of importance: the
+/// replica is a learner, its node is draining and may stop, other replicas share its zone, it is not the
+/// leader, and its node has a high load.
 fn least_useful(planning: &PlanningState<'_>, at: usize) -> usize {
     let placed = &planning.ranges[at];
     let use_of = |home: &usize| {
@@ -138,10 +145,11 @@ fn least_useful(planning: &PlanningState<'_>, at: usize) -> usize {
         (!planning.votes(at, *home), may_stop, crowd, !leads, burden, *home)
     };
     let worst = placed.homes.iter().copied().max_by_key(use_of);
-    worst.expect("it has more than it should")
+    worst.expect("the range has surplus replicas")
 }
 
-/// A replica that would be farther from the others somewhere else.
+/// Returns the node of a replica that could move to a failure domain with fewer of the range's replicas, if
+/// there is one.
 fn crowded(planning: &PlanningState<'_>, at: usize) -> Option<usize> {
     let mut best = None;
     for &home in &planning.ranges[at].homes {
@@ -161,17 +169,20 @@ fn crowded(planning: &PlanningState<'_>, at: usize) -> Option<usize> {
     best.map(|(_, Reverse(home))| home)
 }
 
-/// False: it must wait for moves of others.
+/// Adds the step for `need` to the plan if the limits allow it. Returns `false` if the step must wait for
+/// moves that rebalancing would compete with.
 fn begin(planning: &mut PlanningState<'_>, plan: &mut Plan, need: &Need) -> bool {
     let Need { at, from, ends, .. } = *need;
     let sender = planning.sender(Some(at), from);
     if !planning.nodes[sender].can_send() {
-        return sender == from; // then it waits for others of its kind, which balancing does not hold up
+        // If `from` sends the replica itself, the repair only waits for other moves away from that node,
+        // which rebalancing elsewhere does not delay.
+        return sender == from;
     }
     if ends {
         let step = planning.planned(at, OperationKind::RemoveReplica, from);
         let reason = format!(
-            "{}. None takes its place: {}",
+            "{}. The replica is not replaced, because {}",
             because(planning, need),
             match planning.ranges[at].homes.len() > planning.wanted(at) {
                 true => enough(planning, at),
@@ -194,8 +205,9 @@ fn begin(planning: &mut PlanningState<'_>, plan: &mut Plan, need: &Need) -> bool
     true
 }
 
-/// The node farthest from the other replicas; of those the one where it evens out the load most, or it would have to move again soon. For
-/// the same reason it waits if as much comes to all of them already as may.
+/// Returns the best target node for a repair. It prefers the widest spread, and then the lowest load, so that
+/// the replica need not move again soon. For the same reason, it returns `None` if all nodes with the widest
+/// spread are at their limit on incoming moves.
 fn target(planning: &PlanningState<'_>, need: &Need) -> Option<usize> {
     let here = planning.nodes[need.from].place;
     let replica = &planning.ranges[need.at].replica;
@@ -219,12 +231,12 @@ fn known(planning: &PlanningState<'_>, at: usize, nodes: &[usize]) -> String {
     );
     for node in nodes.iter().map(|node| &planning.nodes[*node]) {
         let count = words::count(node.replicas.count, "replica");
-        let _ = write!(text, "; node {} has {count} of all ranges", node.id);
+        let _ = write!(text, "; node {} has {count} in total", node.id);
     }
     text
 }
 
-/// What else the replica could have gone to, and what spoke against it.
+/// Describes the nodes other than `to` that could have received the replica, and why each was not chosen.
 pub(crate) fn alternatives(planning: &PlanningState<'_>, at: usize, from: usize, to: usize) -> String {
     let crowd = |node: usize| planning.crowd(at, from, planning.nodes[node].place);
     let others =
@@ -242,8 +254,8 @@ pub(crate) fn alternatives(planning: &PlanningState<'_>, at: usize, from: usize,
     let against = |node: usize| {
         let site = &planning.nodes[node];
         let why = obstacle(site.node, planning.settings).unwrap_or_else(|| match site.can_receive() {
-            _ if crowd(node) > crowd(to) => "is nearer to the other replicas".to_owned(),
-            false => "receives as much as it may".to_owned(),
+            _ if crowd(node) > crowd(to) => "would spread the replicas less widely".to_owned(),
+            false => "is at its limit on incoming moves".to_owned(),
             true => format!("has {}", words::count(site.replicas.count, "replica")),
         });
         format!("node {} {why}", site.id)
@@ -251,47 +263,49 @@ pub(crate) fn alternatives(planning: &PlanningState<'_>, at: usize, from: usize,
     words::alternatives(others.into_iter().map(against))
 }
 
-/// Why the replica must go.
+/// Describes why the replica must move or be removed.
 pub(crate) fn because(planning: &PlanningState<'_>, need: &Need) -> String {
     let node = &planning.nodes[need.from];
     match need.cause {
         Cause::Flaw(Flaw::Dead) if need.spare == 0 => format!(
-            "{}, and if one more is lost, the range stops",
+            "{}, and the range tolerates no further failure",
             fault(node, planning.settings, Flaw::Dead)
         ),
         Cause::Flaw(flaw) => fault(node, planning.settings, flaw),
-        Cause::Surplus => format!("of all its replicas, the one on node {} is needed least", node.id),
-        Cause::Crowded => format!("node {} is near other replicas of the range", node.id),
+        Cause::Surplus => format!("the replica on node {} is surplus", node.id),
+        Cause::Crowded => format!(
+            "node {} shares a failure domain with another replica of the range",
+            node.id
+        ),
     }
 }
 
 fn fault(site: &Site<'_>, settings: &Settings, flaw: Flaw) -> String {
     let id = site.id;
     match flaw {
-        Flaw::Dead => format!("node {id} was not heard for so long that it counts as lost"),
-        Flaw::Barred => format!("an audit has barred the replica on node {id}"),
+        Flaw::Dead => format!("node {id} has been unreachable for so long that it counts as lost"),
+        Flaw::Barred => format!("an audit has quarantined the replica on node {id}"),
         Flaw::Leaving => format!("node {id} is leaving the cluster"),
         Flaw::Misplaced => match lacks(site.node, settings) {
-            Some((name, value)) => format!("node {id} has no label {name}={value}, which is required"),
-            None => format!("node {id} is not where replicas should be"),
+            Some((name, value)) => format!("node {id} lacks the required label {name}={value}"),
+            None => format!("node {id} does not satisfy the placement rules"),
         },
     }
 }
 
-/// Why this node and no other.
+/// Describes why node `to` was chosen as the target.
 fn chosen(planning: &PlanningState<'_>, at: usize, from: usize, to: usize) -> String {
     let id = planning.nodes[to].id;
     match near(planning, at, from, to) {
         Some(near) => {
-            format!(
-                "Node {id} takes its place: {near}, and of the nodes there that could take it, it has least to do"
-            )
+            format!("Node {id} gets the replica: {near}, and this is the least loaded eligible node there")
         }
-        None => format!("Node {id} takes its place: of those that could, it has least to do"),
+        None => format!("Node {id} gets the replica, because it is the least loaded eligible node"),
     }
 }
 
-/// How many other replicas are in the place of this node, by the first label that it has.
+/// Describes how many of the range's replicas, apart from the one on `from`, share a failure domain with node
+/// `to`. Uses the first spread label that the node has, and returns `None` if it has none.
 pub(crate) fn near(planning: &PlanningState<'_>, at: usize, from: usize, to: usize) -> Option<String> {
     let site = &planning.nodes[to];
     let mut labels = planning.settings.spread.iter().enumerate();
@@ -315,13 +329,16 @@ fn enough(planning: &PlanningState<'_>, at: usize) -> String {
     )
 }
 
-/// The range has no majority. With half of its replicas it may have one, as one of an even number does not vote.
+/// Describes a range that has no majority. With exactly half of its replicas available, it may still have
+/// one, because one of an even number of replicas is usually a learner.
 fn lost(planning: &PlanningState<'_>, at: usize, live: usize) -> String {
     let homes = &planning.ranges[at].homes;
     let down = homes.iter().filter(|home| !planning.answers(at, **home));
     let sure = match live * 2 == homes.len() {
-        true => "may be no majority: then it takes no writes, and its replicas cannot be changed",
-        false => "is no majority: it takes no writes, and its replicas cannot be changed",
+        true => {
+            "may not be a majority: in that case it accepts no writes, and its replicas cannot be changed"
+        }
+        false => "is not a majority: it accepts no writes, and its replicas cannot be changed",
     };
     let sites = homes.iter().map(|home| &planning.nodes[*home]);
     let advice = crate::lost::advice(sites.map(|site| (site.id, site.node))).unwrap_or_else(|| {
@@ -332,19 +349,21 @@ fn lost(planning: &PlanningState<'_>, at: usize, live: usize) -> String {
     format!("the range has {live} of {replicas} available, which {sure}. {advice}")
 }
 
-/// There are too many, but one of the others may be lost.
+/// Describes a range whose surplus replica cannot be removed yet, because another replica is unavailable and
+/// may be lost.
 fn unsure(planning: &PlanningState<'_>, at: usize, from: usize) -> String {
     let homes = &planning.ranges[at].homes;
     let silent = homes.iter().filter(|home| !planning.answers(at, **home));
     format!(
-        "{}, and the one on node {} should go: it stays until {} is there again or counts as lost",
+        "{}, but the replica on node {} is not removed until every replica on {} is available again or \
+         counts as lost",
         enough(planning, at),
         planning.nodes[from].id,
         words::nodes(silent.map(|home| planning.nodes[*home].id))
     )
 }
 
-/// There is no node for a replica that must go.
+/// Describes a replica that must move although no node can receive it, and advises the operator.
 fn nowhere(planning: &PlanningState<'_>, from: usize, flaw: Flaw) -> String {
     let site = &planning.nodes[from];
     let obstacles = planning
@@ -369,32 +388,35 @@ fn nowhere(planning: &PlanningState<'_>, from: usize, flaw: Flaw) -> String {
             .find(|other| other.node.state == NodeState::Leaving && other.is_live)
         {
             Some(other) => format!(
-                "start node {} again, add a node, or let node {} stay",
+                "start node {} again, add a node, or cancel the decommission of node {}",
                 site.id, other.id
             ),
             None => format!("start node {} again, or add a node", site.id),
         },
-        Flaw::Barred => "add a node, or have it made anew with `flotilla range remove-replica`".to_owned(),
-        Flaw::Leaving => format!("add a node, or let node {} stay", site.id),
-        Flaw::Misplaced => "add a node that has it, or label one".to_owned(),
+        Flaw::Barred => {
+            "add a node, or have the replica recreated with `flotilla range remove-replica`".to_owned()
+        }
+        Flaw::Leaving => format!("add a node, or cancel the decommission of node {}", site.id),
+        Flaw::Misplaced => "add a node with that label, or set the label on an existing node".to_owned(),
     };
     let why = fault(site, planning.settings, flaw);
     format!("{why}, and no other node can take its replica{named}: {advice}")
 }
 
-/// Why no replicas come to a node; None: they may.
+/// Returns the reason why `node` cannot receive replicas, as a phrase to follow "node N", or `None` if it
+/// can.
 pub(crate) fn obstacle(node: &Node, settings: &Settings) -> Option<String> {
     Some(match (node.state, node.health) {
         (NodeState::Expected, _) => "has not joined yet".to_owned(),
-        (NodeState::Draining, _) => "is drained: somebody wants to stop it for a while".to_owned(),
+        (NodeState::Draining, _) => "is drained".to_owned(),
         (NodeState::Leaving, _) => "is leaving the cluster".to_owned(),
         (NodeState::Left, _) => "has left the cluster".to_owned(),
-        (_, Health::Silent(seconds)) => format!("has not been heard for {seconds} seconds"),
+        (_, Health::Silent(seconds)) => format!("has been unreachable for {seconds} s"),
         (_, Health::Dead) => "counts as lost".to_owned(),
-        _ if !node.unfit.is_empty() => format!("should not have more to do: {}", node.unfit),
+        _ if !node.unfit.is_empty() => format!("cannot take more load: {}", node.unfit),
         _ => {
             let (name, value) = lacks(node, settings)?;
-            format!("has no label {name}={value}, which is required")
+            format!("lacks the required label {name}={value}")
         }
     })
 }

@@ -1,4 +1,4 @@
-//! What the scheduler remembers from round to round, and what it gives up.
+//! Tests of the state that the planner keeps between rounds, and of the operations that it aborts.
 
 use super::*;
 use crate::tests::{cluster, running, with_equal};
@@ -82,7 +82,7 @@ fn a_node_that_is_there_has_left_when_it_says_that_it_is_empty() {
     assert!(
         begun.gone(&cluster_state, now + CLEAN_UP)[0]
             .1
-            .contains("did not say")
+            .contains("has not confirmed")
     );
     cluster_state.held.insert(4, 0);
     assert_eq!(PlannerMemory::default().gone(&cluster_state, now).len(), 1);
@@ -111,7 +111,7 @@ fn a_node_that_was_just_killed_gets_no_leaders() {
             .any(|step| step.node == NodeId(3))
     };
     assert!(goes_to_3(&cluster_state));
-    // Its link is still up, but only the other nodes have reported their usage.
+    // Node 3's link is still up, but only the other nodes have reported their usage.
     cluster_state.held.extend([(1, 12), (2, 12)]);
     crate::compose::mark_unresponsive(&mut cluster_state);
     assert!(!goes_to_3(&cluster_state));

@@ -1,5 +1,5 @@
-//! Puts a verdict into words: its problems, its notes, the lines `replicas` and `zones` of `flotilla status`, and the reasons why a node
-//! must not stop.
+//! Turns a verdict into text: its problems, its notes, the `replicas` and `zones` lines of `flotilla status`,
+//! and the reasons why a node must not stop.
 
 use super::{FROZEN_SECONDS, Verdict};
 use crate::health::facts::{Impairment, META, NodeFacts, NodeReport, ReplicaState, Response};
@@ -9,7 +9,7 @@ use flotilla_meta::NodeState;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of cut links that are named one by one.
+/// The maximum number of broken links that are listed individually.
 const CUTS_NAMED: usize = 8;
 const UNCONFIRMED: &str = "the meta group has not confirmed the states of the nodes";
 const NO_RANGES: &str = "no range is known yet";
@@ -52,8 +52,8 @@ pub(crate) fn problems(verdict: &Verdict) -> Vec<String> {
 
 fn range_problems(verdict: &Verdict) -> Vec<String> {
     let counts = verdict.counts();
-    let some =
-        |count: u64, what: &str| (count > 0).then(|| format!("{what} in {count} of {} ranges", counts.total));
+    let total = counted(counts.total as usize, "range");
+    let some = |count: u64, what: &str| (count > 0).then(|| format!("{what} in {count} of {total}"));
     let listed = |ids: &BTreeSet<u64>, what: String| {
         let ids: Vec<u64> = ids.iter().copied().collect();
         (!ids.is_empty()).then(|| format!("{}: {what}", named("range", &ids)))
@@ -104,7 +104,7 @@ fn node_problems(verdict: &Verdict, id: u64, report: &NodeReport) -> Vec<String>
         report.misses_nodes.then(|| misses_nodes(id)),
         (!barred.is_empty()).then(|| {
             format!(
-                "node {id} has a barred replica of {} (`flotilla range check`)",
+                "node {id} has a quarantined replica of {} (`flotilla range check`)",
                 named("range", &barred)
             )
         }),
@@ -143,20 +143,21 @@ fn impaired(id: u64, impairment: Impairment) -> String {
     }
 }
 
-/// Returns `true` if the node has just joined and no range depends on it. Links that it still lacks are no problem then.
+/// Returns `true` if the node has just joined and no range depends on it. Missing links to such a node are
+/// not reported as a problem.
 fn is_joining(verdict: &Verdict, id: u64) -> bool {
     let is_new = verdict.facts.nodes.get(&id).is_some_and(|node| node.is_new);
     is_new && !verdict.ranges.iter().any(|range| range.votes(id))
 }
 
-/// Returns the conditions that are no problem, but that an operator should know before the next step.
+/// Returns the conditions that are not problems, but that an operator should know about before the next step.
 pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     let note = |(id, node): (u64, &NodeFacts)| match (node.state, node.maintenance_seconds) {
         (NodeState::Draining, Some(seconds)) => Some(format!(
             "node {id} is drained for maintenance, and is not replaced for another {seconds} s (`flotilla node undrain {id}`)"
         )),
         (NodeState::Draining, None) => Some(format!(
-            "node {id} is drained, so no range counts on it (`flotilla node undrain {id}`)"
+            "node {id} is drained, so no range relies on it (`flotilla node undrain {id}`)"
         )),
         (NodeState::Leaving, _) => {
             let left = verdict.ids(|range| range.states.contains_key(&id)).len();
@@ -172,7 +173,7 @@ pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     verdict.facts.members().filter_map(note).chain(paused).collect()
 }
 
-/// See [`Verdict::stop_blockers`].
+/// Returns the reasons why node `id` must not stop. Implements [`Verdict::stop_blockers`].
 pub(crate) fn stop_blockers(verdict: &Verdict, id: u64) -> Vec<String> {
     let in_state = |service: Service, what: &str| {
         let ranges = verdict.ids(|range| range.service == service);
@@ -206,8 +207,8 @@ pub(crate) fn stop_blockers(verdict: &Verdict, id: u64) -> Vec<String> {
 impl Verdict {
     /// Returns the pairs of running nodes that do not reach each other, the lower ID first.
     ///
-    /// A node that is hidden from the observer has no report, but the reports of the others show which of them reach it. Its
-    /// link to the observer is left out, because that is a problem of its own.
+    /// A node that is hidden from the observer has no report, but the reports of the others show which of
+    /// them reach it. Its link to the observer is left out, because that is a problem of its own.
     pub(crate) fn cut_links(&self) -> Vec<(u64, u64)> {
         let facts = &self.facts;
         let runs = |id: &u64| facts.report(*id).is_some() || facts.is_hidden(*id);
@@ -228,7 +229,8 @@ impl Verdict {
             .collect()
     }
 
-    /// Explains why the ranges that need node `id` cannot count on their other voters. Empty if they just have too few.
+    /// Returns the reasons why the ranges that need node `id` cannot rely on their other voters. The list is
+    /// empty if they simply have too few voters.
     pub(crate) fn unreliable_nodes(&self, id: u64) -> Vec<String> {
         let (mut causes, cuts) = (BTreeSet::new(), self.cut_links());
         for range in self.ranges.iter().filter(|range| range.needed.contains(&id)) {
@@ -255,7 +257,7 @@ impl Verdict {
         let why = match (range.states[&id], self.facts.report(id)) {
             (ReplicaState::Down, _) => "is down",
             (_, None) => "cannot be reached from the node that was asked",
-            (ReplicaState::Barred, _) => "has a barred replica",
+            (ReplicaState::Barred, _) => "has a quarantined replica",
             (
                 _,
                 Some(NodeReport {
@@ -274,7 +276,8 @@ impl Verdict {
         Some(format!("node {id} {why}"))
     }
 
-    /// Returns the number of ranges for each number of available replicas, without the meta group and ranges of unknown state.
+    /// Returns the number of ranges for each number of available replicas, without the meta group and ranges
+    /// of unknown state.
     fn replica_counts(&self) -> BTreeMap<usize, usize> {
         let mut counts = BTreeMap::new();
         for range in self
@@ -308,7 +311,8 @@ impl Verdict {
         full.map(|(id, _)| id).collect()
     }
 
-    /// Returns the line `replicas` of `flotilla status`: how many replicas are available, and which nodes may stop.
+    /// Returns the line `replicas` of `flotilla status`: how many replicas are available, and which nodes may
+    /// stop.
     pub fn replicas_text(&self) -> String {
         let counts = self.replica_counts();
         let mut counts = counts.iter().rev();
@@ -316,9 +320,9 @@ impl Verdict {
             return if self.has_ranges() { "not known" } else { NO_RANGES }.to_owned();
         };
         let mut text = format!(
-            "{} with {most} of {} replicas",
+            "{} with {most} of {}",
             counted(*count, "range"),
-            self.facts.replicas
+            counted(self.facts.replicas.into(), "replica")
         );
         counts.for_each(|(replicas, count)| text.push_str(&format!(", {count} with {replicas}")));
         if let unknown @ 1.. = self.counts().unknown {
@@ -348,6 +352,7 @@ impl Verdict {
         }
     }
 
+    /// Returns the JSON form of the `replicas` line of `flotilla status`.
     pub fn replicas_json(&self) -> Value {
         let wanted = usize::from(self.facts.replicas);
         json!({
@@ -387,6 +392,7 @@ impl Verdict {
         })
     }
 
+    /// Returns the JSON form of the `zones` line of `flotilla status`, with one object for each zone.
     pub fn zones_json(&self) -> Value {
         let zone = |(zone, ranges): (&String, &Vec<u64>)| json!({ "zone": zone, "mayStop": self.tolerates_loss_of(zone), "rangesNeedingIt": ranges });
         self.zones.iter().map(zone).collect()
