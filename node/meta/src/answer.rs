@@ -1,4 +1,4 @@
-//! What the meta group answers, as types and bytes.
+//! The meta group's answers to commands and queries, and their encoding.
 
 use crate::encoding::{self, Described, Undecodable, node_id};
 use crate::record::{JournalEntry, NodeRecord, Operation, Settings};
@@ -7,47 +7,47 @@ use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An answer. Variants are only ever appended: their order is the format.
+/// An answer of the meta group. The order of the variants is part of the format, so only append new ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It was done, or had been.
+    /// The command took effect, now or earlier.
     Done,
-    /// It was not done, and never will be like this.
+    /// The command or query was rejected.
     Refused(Refused),
-    /// Ids from `first` up to, not including, `end`: given to nobody else, ever.
+    /// The allocated IDs `first..end`, which are never allocated again.
     Block {
-        /// The first.
+        /// The first ID of the block.
         first: u64,
-        /// The first after them.
+        /// The first ID after the block.
         end: u64,
     },
-    /// What became of a report.
+    /// The result of a range report.
     Reported {
-        /// Ranges of it that are in the map now, changed or as they were.
+        /// The number of reported ranges that are in the map, whether or not the report changed them.
         accepted: u32,
-        /// Ids of those that the map knows better.
+        /// The IDs of the ranges whose descriptors were rejected as stale or invalid.
         refused: Vec<u64>,
     },
-    /// The operation has this id.
+    /// The ID of the operation that was started or recorded.
     Begun(u64),
-    /// The nodes.
+    /// The cluster's node list.
     NodeList(NodeList),
-    /// Part of the map.
+    /// One page of the range map.
     Ranges {
-        /// In key order.
+        /// The ranges of this page, in key order.
         ranges: Vec<KnownRange>,
-        /// Where to go on; None: that was all.
+        /// The key from which to request the next page, or `None` if this page is the last.
         next: Option<Vec<u8>>,
     },
-    /// Operations.
+    /// The requested operations.
     Operations(Vec<Operation>),
-    /// Decisions.
+    /// The requested journal entries, newest first.
     Journal(Vec<JournalEntry>),
-    /// The whole at a glance.
+    /// An overview of the meta group's state.
     Overview(Box<Overview>),
-    /// What moves now, and how replicas are placed.
+    /// The running operations and the placement rules.
     Placement(Placement),
-    /// Groups that are over, each with the one that has its keys since.
+    /// The IDs of ranges that were merged away, each paired with the ID of the range that absorbed it.
     Merged(Vec<(u64, u64)>),
     /// The end of each announced maintenance in milliseconds since 1970, by node.
     Maintenance(BTreeMap<u64, u64>),
@@ -55,179 +55,187 @@ pub enum Answer {
     Clock(u64),
 }
 
-/// What whoever moves replicas must know.
+/// The state that is needed to move replicas: the running operations and the placement rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Operations under way.
+    /// The operations in flight.
     pub running: Vec<Operation>,
-    /// How replicas are placed.
+    /// The placement rules.
     pub settings: Settings,
-    /// Grows with every change of the map.
+    /// A counter that increases with every change of the range map.
     pub map_version: u64,
 }
 
 /// The nodes of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeList {
-    /// Grows with every change of what is below; 0 before the cluster was founded.
+    /// A counter that increases with every change of a node or of the meta group's descriptor. It is 0 before
+    /// the cluster is founded.
     pub version: u64,
-    /// None: as in the version that the asker has.
+    /// The contents of the list, or `None` if the requester already has this version.
     pub news: Option<News>,
-    /// Grows when every leader should report all its ranges.
+    /// A counter that increases whenever all nodes should report the ranges that they lead again.
     pub resync: u64,
-    /// Ranges in the map.
+    /// The number of ranges in the map.
     pub ranges: u64,
 }
 
-/// What changed in the fleet: all of it.
+/// The complete contents of the node list, which are sent if the requester's version is out of date.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct News {
-    /// By id.
+    /// All nodes, ordered by ID.
     pub nodes: Vec<NodeRecord>,
-    /// The meta group's own descriptor, as far as it is known.
+    /// The meta group's own descriptor, if it is known.
     pub meta: Option<Described>,
 }
 
-/// A range as the map has it.
+/// An entry of the range map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownRange {
-    /// Its descriptor.
+    /// The range's descriptor.
     pub range: Described,
-    /// Who led it when it was reported last; `NodeId(0)`: nobody did yet.
+    /// The range's last reported leader, or `NodeId(0)` if no leader has reported yet.
     #[serde(with = "node_id")]
     pub leader: NodeId,
-    /// In this term.
+    /// The Raft term in which `leader` led the range.
     pub term: u64,
 }
 
-/// The meta group's state at a glance.
+/// An overview of the meta group's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overview {
-    /// In a few numbers.
+    /// The meta group's counters.
     pub summary: Summary,
-    /// The meta group itself, as it was reported last.
+    /// The last reported descriptor and leader of the meta group itself.
     pub meta: Option<KnownRange>,
-    /// All nodes by id.
+    /// All nodes, ordered by ID.
     pub nodes: Vec<NodeRecord>,
-    /// The newest decisions, newest first.
+    /// The most recent journal entries, newest first.
     pub journal: Vec<JournalEntry>,
 }
 
-/// The meta group's state in a few numbers.
+/// The counters that summarize the meta group's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     /// Whether the cluster was founded.
     pub founded: bool,
-    /// Nodes.
+    /// The number of nodes, including those that have left.
     pub nodes: u64,
-    /// Ranges in the map.
+    /// The number of ranges in the map.
     pub ranges: u64,
-    /// The lowest id that nobody was given.
+    /// The lowest ID that has not been allocated.
     pub next_id: u64,
-    /// Operations under way.
+    /// The number of operations in flight.
     pub operations: u64,
-    /// The number of the newest decision.
+    /// The sequence number of the newest journal entry.
     pub journal: u64,
-    /// The version of the fleet.
+    /// The version of the node list.
     pub fleet_version: u64,
-    /// Grows with every change of the map.
+    /// A counter that increases with every change of the range map.
     pub map_version: u64,
 }
 
-/// Why the meta group refuses: deterministic, part of the answer.
+/// The reason why the meta group rejected a request. It is part of the answer, and all replicas compute the
+/// same one.
+///
+/// The state machine stores the messages of some variants in the journal. Those messages must not change,
+/// because replicas of all versions must write the same rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// The bytes are nothing this version understands.
+    /// The bytes are not a command or query that this version understands.
     #[error("not a command or query that this version understands")]
     Undecodable,
-    /// Nothing was founded yet.
+    /// The cluster has not been founded yet.
     #[error("the cluster has not been founded yet; try again in a moment")]
     NotFounded,
-    /// Another file holds, or held, this node's id.
+    /// The node's ID is bound to a different state file. The message is stored, and must not change.
     #[error(
         "node {node} is known with another node file: a disk that was lost, emptied or copied comes back as a new node \
              (make a certificate for an unused id, `flotilla cert node --id N`, and join with it)"
     )]
     UsedNode {
-        /// The id.
+        /// The ID with which the node tried to join.
         node: u64,
     },
-    /// This file is known under another id.
+    /// The node's state file is bound to a different node ID. The message is stored, and must not change.
     #[error(
         "this node file is known as that of node {node}: a copied file cannot join; begin with an empty data directory"
     )]
     UsedFile {
-        /// That id.
+        /// The ID to which the file is bound.
         node: u64,
     },
-    /// No node has this id.
+    /// No node has this ID. The message is stored, and must not change.
     #[error("node {node} is not known: it must join first")]
     UnknownNode {
-        /// The id.
+        /// The unknown node ID.
         node: u64,
     },
-    /// A text, a list or a number is beyond the limit.
+    /// A text, a list or a number exceeds its limit. The message is stored, and must not change.
     #[error("{what} is beyond the limit of {most}")]
     Limit {
-        /// What.
+        /// A description of the quantity that is too large.
         what: String,
-        /// The limit.
+        /// The largest allowed value.
         most: u64,
     },
-    /// Descriptors that cannot be true.
+    /// The command is invalid in any state, for example because its descriptors contradict each other.
     #[error("{0}")]
     Impossible(String),
-    /// Another operation is under way in the group.
+    /// Another operation is in flight in the group. The message is stored, and must not change.
     #[error("operation {id} is under way in this group; wait for it (flotilla ops wait {id})")]
     Busy {
-        /// Its id.
+        /// The ID of the operation in flight.
         id: u64,
     },
-    /// The group has changed since.
+    /// The group's generation has changed since the operation was planned. The message is stored, and must
+    /// not change.
     #[error("the group has generation {known} by now; look at it again and plan anew")]
     Stale {
-        /// The generation that is known.
+        /// The group's generation according to the meta group.
         known: u64,
     },
-    /// There is no such operation, or it is forgotten.
-    #[error("there is no operation {id}; `flotilla ops ls` lists those that are remembered")]
+    /// The operation does not exist, or its record has been deleted.
+    #[error("there is no operation {id}; `flotilla ops ls` lists running and recent operations")]
     NoSuchOperation {
-        /// The id that was named.
+        /// The requested operation ID.
         id: u64,
     },
-    /// The operation has ended already.
-    #[error("operation {id} has ended")]
+    /// The operation has already finished.
+    #[error("operation {id} has already finished")]
     Ended {
-        /// Its id.
+        /// The operation's ID.
         id: u64,
     },
-    /// No ids are left.
-    #[error("all ids are given out")]
+    /// All group and replica IDs have been allocated.
+    #[error("the cluster has no unused IDs left")]
     NoIds,
-    /// The node was taken out of the cluster.
+    /// The node has been decommissioned. The message is stored, and must not change.
     #[error(
         "node {node} has left the cluster for good: to bring the machine back, make a certificate for an unused id \
              (`flotilla cert node --id N`) and start it with an empty data directory and --join"
     )]
     Left {
-        /// Its id.
+        /// The node's ID.
         node: u64,
     },
-    /// It does not fit what the range or the node is.
+    /// The request has an invalid value, or does not fit the current state of the range or node. Some of
+    /// these messages are stored, and must not change.
     #[error("{0}")]
     Unfit(String),
-    /// The condition of an order no longer holds. The order had no effect, and can be checked again.
-    #[error("the cluster changed after the order was checked: {0}")]
+    /// The condition of an admin request no longer holds. The request had no effect, and can be checked
+    /// again.
+    #[error("the cluster changed after the request was checked: {0}")]
     Changed(String),
 }
 
 impl Answer {
-    /// The bytes to send.
+    /// Encodes the answer for sending.
     pub fn encode(&self) -> Bytes {
         encoding::encode(self)
     }
 
-    /// Reads what was sent.
+    /// Decodes a received answer.
     pub fn decode(bytes: &[u8]) -> Result<Answer, Undecodable> {
         encoding::decode(bytes)
     }

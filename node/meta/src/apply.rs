@@ -1,5 +1,11 @@
-//! Applies commands to the meta group's rows. Deterministic: the same entries in the same order give the same rows and
-//! answers on every replica, however they are cut into batches. Time is the group clock: the largest stamp applied.
+//! Applies commands to the meta group's rows.
+//!
+//! Applying is deterministic. The same entries in the same order produce the same rows and answers on every
+//! replica, however they are divided into batches. The only source of time is the group clock, which is the
+//! largest timestamp applied so far.
+//!
+//! Every text that is passed to `Applier::note` is stored in the journal, and must not change (see the
+//! crate's documentation).
 
 mod conditional;
 pub(crate) mod maintenance;
@@ -20,7 +26,8 @@ use flotilla_kv::state::Counters;
 use multiraft::{GroupId, NodeId, Stamp};
 use std::collections::BTreeSet;
 
-/// Applies one batch of entries. Counters are read once and written once.
+/// Applies one batch of log entries. The counters are read once at the start of the batch, and written once
+/// at its end.
 pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) state: &'s mut S,
     counters: Counters,
@@ -28,11 +35,11 @@ pub struct Applier<'s, S: State + ?Sized> {
     loaded: (Counters, Ledger),
 }
 
-/// What a command answers.
+/// The result of applying a command.
 pub(crate) type Outcome = Result<Answer, Refused>;
 
 impl<'s, S: State + ?Sized> Applier<'s, S> {
-    /// Begins a batch.
+    /// Starts a batch on `state`.
     pub fn begin(state: &'s mut S) -> Self {
         let loaded = (Counters::load(state), rows::ledger(state));
         Applier {
@@ -43,12 +50,13 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    /// An entry without a command: only its stamp counts.
+    /// Advances the group clock to `stamp`. This is the only effect of an entry without a command.
     pub fn stamp(&mut self, stamp: Stamp) {
         self.counters.clock = self.counters.clock.max(stamp.0);
     }
 
-    /// An entry with a command: its answer. What cannot be decoded changes nothing but the clock.
+    /// Applies an entry with a command and returns the encoded answer. A payload that cannot be decoded
+    /// changes only the clock.
     pub fn command(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
         self.stamp(stamp);
         let outcome = Command::decode(payload)
@@ -57,7 +65,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         outcome.unwrap_or_else(Answer::Refused).encode()
     }
 
-    /// Ends the batch.
+    /// Completes the batch by writing the counters that have changed.
     pub fn finish(self) {
         if self.counters != self.loaded.0 {
             self.counters.save(self.state);
@@ -115,7 +123,9 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         nodes.iter().try_for_each(check_member)?;
         let ids: BTreeSet<NodeId> = nodes.iter().map(|member| member.node).collect();
         if ids.is_empty() || ids.len() < nodes.len() {
-            return Err(Refused::Impossible("nodes are named once each".to_owned()));
+            return Err(Refused::Impossible(
+                "expected at least one node, and no duplicate IDs".to_owned(),
+            ));
         }
         self.ledger.next_id = check_founding(ranges)?;
         self.ledger.founded = true;
@@ -153,7 +163,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 return Err(refused);
             }
         };
-        // Whoever is to leave before he came stays so.
+        // A node that was decommissioned before it first joined stays in `Leaving`.
         let state = match &known {
             Some(record) if record.state == NodeState::Leaving => NodeState::Leaving,
             _ => NodeState::Joined,
@@ -183,7 +193,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Ok(Answer::Done)
     }
 
-    /// What is known of the node, if it may join with this file.
+    /// Checks that `node` may join with the state file `file`. Returns the node's existing record, if any.
+    /// The caller stores the refusals in the journal, so their texts must not change.
     fn may_join(&self, file: u128, node: NodeId) -> Result<Option<NodeRecord>, Refused> {
         let known: Option<NodeRecord> = rows::get(self.state, &rows::node(node));
         let owner: Option<u64> = rows::get(self.state, &rows::file(file));
@@ -204,7 +215,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Ok(self.present(record, member))
     }
 
-    /// A known node presents itself.
+    /// Stores a known node's addresses, labels and version if they have changed.
     fn present(&mut self, record: NodeRecord, member: Member) -> Answer {
         if record.member != member {
             self.put_node(&NodeRecord { member, ..record });
@@ -215,7 +226,9 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     fn grant(&mut self, node: NodeId, count: u64) -> Outcome {
         self.node(node)?;
         if count == 0 {
-            return Err(Refused::Impossible("a block of no ids".to_owned()));
+            return Err(Refused::Impossible(
+                "cannot allocate an empty block of IDs".to_owned(),
+            ));
         }
         check_count("the size of a block of ids", count, GRANT_IDS_MAX)?;
         let first = self.ledger.next_id;
@@ -253,12 +266,12 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Ok(Answer::Reported { accepted, refused })
     }
 
-    /// The group clock.
+    /// Returns the group clock, in milliseconds since 1970.
     pub(crate) fn clock(&self) -> u64 {
         self.counters.clock
     }
 
-    /// What is known of a node.
+    /// Returns the record of `node`, or `Refused::UnknownNode`.
     pub(crate) fn node(&self, node: NodeId) -> Result<NodeRecord, Refused> {
         rows::get(self.state, &rows::node(node)).ok_or(Refused::UnknownNode { node: node.0 })
     }
@@ -275,7 +288,11 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         self.ledger.fleet_version += 1;
     }
 
-    /// Writes a decision down; the same as the one before only counts.
+    /// Appends a decision to the journal. If it equals the newest entry, only that entry's count and time are
+    /// updated.
+    ///
+    /// The texts that existing callers build must not change, because replicas of all versions must write the
+    /// same rows.
     pub(crate) fn note(&mut self, kind: JournalKind, granted: bool, inputs: String, reason: String) {
         let newest = rows::numbered(Table::Journal, self.ledger.journal);
         let mut entry = JournalEntry {
@@ -304,7 +321,7 @@ fn is_same(one: &JournalEntry, two: &JournalEntry) -> bool {
     (one.kind, one.granted, &one.inputs, &one.reason) == (two.kind, two.granted, &two.inputs, &two.reason)
 }
 
-/// The first id to give out, if a cluster can begin with these groups.
+/// Checks that a cluster can be founded with these groups, and returns the first free ID.
 fn check_founding(ranges: &[Described]) -> Result<u64, Refused> {
     let ids = ranges.iter().flat_map(|range| {
         let replicas = range.replicas.keys().map(|replica| replica.0);
@@ -319,7 +336,7 @@ fn check_founding(ranges: &[Described]) -> Result<u64, Refused> {
     }
     let groups: BTreeSet<GroupId> = ranges.iter().map(|range| range.group).collect();
     if groups.len() < ranges.len() || !groups.contains(&GroupId::META) {
-        let why = "the meta group and every other group are named once each";
+        let why = "the initial groups must include the meta group and have distinct IDs";
         return Err(Refused::Impossible(why.to_owned()));
     }
     let mut spans: Vec<&Described> = ranges
@@ -354,25 +371,25 @@ fn check_member(member: &Member) -> Result<(), Refused> {
         LABELS_MAX as u64,
     )?;
     match member.node {
-        map::NOBODY => Err(Refused::Impossible("0 is no node id".to_owned())),
+        map::NOBODY => Err(Refused::Impossible("0 is not a valid node ID".to_owned())),
         _ => Ok(()),
     }
 }
 
-/// Names and values have a limit, and are something.
+/// Rejects a label name or value that is blank or too long.
 pub(crate) fn check_word(word: &str) -> Result<(), Refused> {
     if word.trim().is_empty() {
-        return Err(Refused::Unfit("a label has a name and a value".to_owned()));
+        return Err(Refused::Unfit("a label needs a name and a value".to_owned()));
     }
     check_count("the length of a label", word.len() as u64, WORD_BYTES_MAX as u64)
 }
 
-/// Sentences have a limit.
+/// Rejects a text that is longer than `TEXT_BYTES_MAX`.
 pub(crate) fn check_text(text: &str) -> Result<(), Refused> {
     check_count("the length of a text", text.len() as u64, TEXT_BYTES_MAX as u64)
 }
 
-/// Refuses more than there may be.
+/// Rejects a `count` above `most`. `what` names the quantity in the error message.
 pub(crate) fn check_count(what: &str, count: u64, most: u64) -> Result<(), Refused> {
     if count <= most {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The writes of the meta group's log: types and their encoding. What they do is in `apply.rs`.
+//! The commands in the meta group's log, and their encoding. `apply.rs` executes them.
 
 use crate::condition::Condition;
 use crate::encoding::{self, Described, Undecodable, group_id, node_id};
@@ -9,137 +9,142 @@ use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A write. Variants are only ever appended: their order is the format.
+/// A write to the meta group. The order of the variants is part of the format, so only append new ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The cluster begins with these nodes and ranges, the meta group's descriptor among them. Answers `Done`; does
-    /// nothing once it was done.
+    /// Initializes the cluster with these nodes and ranges. Does nothing if the cluster is already
+    /// initialized. Answers `Done`.
     Bootstrap {
         /// Nodes that are expected to join.
         nodes: Vec<Member>,
-        /// Descriptors of all groups.
+        /// The descriptors of all groups, including the meta group.
         ranges: Vec<Described>,
     },
-    /// A node joins, or joins again with the same file. Answers `Done`.
+    /// Adds a node to the cluster, or lets it rejoin with the same state file. Answers `Done`.
     Join {
-        /// The uuid of its state file.
+        /// The UUID of the node's state file.
         file: u128,
-        /// How it presents itself.
+        /// The node's ID, addresses, labels and version.
         member: Member,
     },
-    /// A node that is known presents itself anew. Answers `Done`.
+    /// Updates the addresses, labels and version of a known node. Answers `Done`.
     Update(Member),
-    /// A node wants ids that nobody was given before, for groups and replicas. Answers `Block`.
+    /// Allocates a block of unused group and replica IDs to a node. Answers `Block`.
     Grant {
-        /// The node.
+        /// The node that receives the IDs.
         #[serde(with = "node_id")]
         node: NodeId,
-        /// How many, up to `limits::GRANT_IDS_MAX`.
+        /// The number of IDs, up to `limits::GRANT_IDS_MAX`.
         count: u64,
     },
-    /// The leaders on a node report their ranges. Answers `Reported`.
+    /// Reports ranges that a node leads, to update the range map. Answers `Reported`.
     Report {
-        /// The node, which leads them.
+        /// The node that leads the reported ranges.
         #[serde(with = "node_id")]
         node: NodeId,
-        /// Up to `limits::REPORT_RANGES_MAX`.
+        /// The reported ranges, up to `limits::REPORT_RANGES_MAX`.
         ranges: Vec<Reported>,
     },
     /// Asks every node to report all ranges that it leads. Answers `Done`.
     Resync,
-    /// An operation begins, unless one is under way in the same group or its generation is another by now. Answers
-    /// `Begun`.
+    /// Starts an operation, unless another one is in flight in the same group or the group's generation has
+    /// changed. Answers `Begun`.
     Begin(Planned),
-    /// An operation takes a step. Answers `Done`.
+    /// Updates the description of a running operation's current step. Answers `Done`.
     Progress {
-        /// The operation.
+        /// The operation's ID.
         id: u64,
-        /// What it does now.
+        /// A description of the current step.
         step: String,
     },
-    /// An operation ends. Answers `Done`, also when it had ended like that.
+    /// Finishes an operation. Answers `Done`, even if the operation had already finished with the same
+    /// result.
     End {
-        /// The operation.
+        /// The operation's ID.
         id: u64,
-        /// How.
+        /// The operation's result.
         ending: Ending,
-        /// Why.
+        /// An explanation of the result, which is stored as the operation's last step.
         reason: String,
     },
-    /// Something was done that needed nobody's leave: it is written down as an operation that has ended. Answers `Begun`.
+    /// Records an action that needed no approval, such as a split, as a completed operation. Answers `Begun`.
     Record {
-        /// What it was.
+        /// The action that was performed.
         planned: Planned,
-        /// What became of it.
+        /// A description of the result.
         step: String,
     },
-    /// An operator, or what carries out his wish, says what is to become of a node. Answers `Done`.
+    /// Sets a node's membership state, for an operator or for the task that carries out an operator's
+    /// request. Answers `Done`.
     SetNode {
-        /// The node.
+        /// The node to change.
         #[serde(with = "node_id")]
         node: NodeId,
-        /// What it is from now on.
+        /// The node's new state.
         state: NodeState,
-        /// Why.
+        /// The reason to record in the journal.
         reason: String,
     },
-    /// Labels of a node, in the place of those that it says itself. Answers `Done`.
+    /// Sets labels that override those in a node's own configuration. Answers `Done`.
     Label {
-        /// The node.
+        /// The node to label.
         #[serde(with = "node_id")]
         node: NodeId,
-        /// By name; None: what the node says counts again.
+        /// The new values, by label name. `None` removes the override, so the node's own value applies again.
         labels: BTreeMap<String, Option<String>>,
     },
-    /// How replicas are placed from now on. Answers `Done`.
+    /// Replaces the placement rules. Answers `Done`.
     Configure(Settings),
-    /// A group is over: its left neighbour has absorbed it, and its replicas may go. Answers `Done`.
+    /// Records that a range was merged into its left neighbour, so its replicas may be deleted. Answers
+    /// `Done`.
     Merged {
-        /// The group.
+        /// The range that was merged away.
         #[serde(with = "group_id")]
         group: GroupId,
-        /// The neighbour.
+        /// The surviving range.
         #[serde(with = "group_id")]
         into: GroupId,
     },
-    /// Something is not done that an operator wants, or that should be. It was weighed elsewhere, and is only written into the journal.
-    /// Answers `Done`.
+    /// Records in the journal that a requested or necessary action was declined. The decision was made
+    /// outside the meta group, and nothing else changes. Answers `Done`.
     Decline {
-        /// What it was about.
+        /// The category of the journal entry.
         kind: JournalKind,
-        /// What was wanted, and what was known.
+        /// The request, and the facts on which the decision was based.
         inputs: String,
-        /// Why not.
+        /// The reason for declining.
         reason: String,
     },
-    /// The cluster has so many ranges: `Settings::ranges`, unless that is set already. Answers `Done`.
+    /// Stores the cluster's number of ranges in `Settings::ranges`, unless that is already set. Answers
+    /// `Done`.
     CountRanges(u32),
-    /// Applies an order only if the state that it was checked against still holds. Answers what the order
-    /// answers, or `Refused::Changed`.
+    /// Applies an admin request only if the state that it was checked against still holds. Answers as the
+    /// request does, or with `Refused::Changed`.
     Conditional {
-        /// The state that the order was checked against.
+        /// The state that the request was checked against.
         condition: Condition,
-        /// The encoded order. It is not a nested `Command`, so that no input makes the decoder recurse.
+        /// The encoded admin request. It is not a nested `Command`, so that no input makes the decoder
+        /// recurse.
         order: Vec<u8>,
     },
     /// Drains a node and announces maintenance, during which its replicas are not replaced. Replaces an
     /// earlier announcement. Answers `Done`.
     Maintain {
-        /// The node.
+        /// The node to drain.
         #[serde(with = "node_id")]
         node: NodeId,
-        /// The duration from now on, up to `limits::MAINTENANCE_MS_MAX`.
+        /// The duration of the maintenance from now, up to `limits::MAINTENANCE_MS_MAX`.
         milliseconds: u64,
     },
     /// Ends a node's maintenance and its drain, if the announced time is over. Answers `Done`.
     EndMaintenance {
-        /// The node.
+        /// The node under maintenance.
         #[serde(with = "node_id")]
         node: NodeId,
     },
     /// Cancels a node's decommission, and the operations that take replicas off the node. Answers `Done`.
     Stay {
-        /// The node.
+        /// The node that is to stay in the cluster.
         #[serde(with = "node_id")]
         node: NodeId,
     },
@@ -148,14 +153,14 @@ pub enum Command {
 /// A range as its leader reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reported {
-    /// Its descriptor.
+    /// The range's descriptor.
     pub range: Described,
-    /// The term in which the reporter leads it.
+    /// The Raft term in which the reporting node leads the range.
     pub term: u64,
 }
 
 impl Command {
-    /// The rules that all nodes must have before it is proposed.
+    /// Returns the feature level that all nodes must support before this command may be proposed.
     pub fn feature_level(&self) -> u16 {
         let is_new = match self {
             Command::Conditional { .. }
@@ -179,7 +184,8 @@ impl Command {
         if is_new { PLACEMENT_LEVEL } else { BASE_LEVEL }
     }
 
-    /// Whether a client may send it for an operator. The others are what nodes tell of themselves.
+    /// Returns `true` if this is an admin request, which a client may send for an operator. Only nodes send
+    /// the other commands.
     pub fn is_order(&self) -> bool {
         matches!(
             self,
@@ -195,7 +201,8 @@ impl Command {
         )
     }
 
-    /// Returns `true` for the orders that older command lines send without their condition.
+    /// Returns `true` for the admin requests that older versions of the command line send without a
+    /// condition.
     pub fn needs_condition(&self) -> bool {
         matches!(
             self,
@@ -203,7 +210,7 @@ impl Command {
         )
     }
 
-    /// Returns a command that applies this order only if `condition` holds.
+    /// Returns a command that applies this admin request only if `condition` holds.
     pub fn only_if(&self, condition: Condition) -> Command {
         Command::Conditional {
             condition,
@@ -211,12 +218,12 @@ impl Command {
         }
     }
 
-    /// The bytes for the log.
+    /// Encodes the command as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
         encoding::encode(self)
     }
 
-    /// Reads the bytes of a log entry.
+    /// Decodes the payload of a log entry.
     pub fn decode(bytes: &[u8]) -> Result<Command, Undecodable> {
         encoding::decode(bytes)
     }

@@ -1,27 +1,29 @@
-//! Conditional orders. An order is checked outside the meta group, against a picture that may be out of date
-//! when the order is applied. The order therefore carries the part of the state that its check used, and the
-//! meta group refuses it with `Refused::Changed` if that part differs. The sender then checks it again.
+//! Conditions that protect admin requests from concurrent changes.
+//!
+//! An admin request is checked outside the meta group, against a cluster state that may be out of date when
+//! the request is applied. The request therefore carries the part of the state that its check used. The meta
+//! group rejects it with `Refused::Changed` if that part differs, and the sender then checks it again.
 //!
 //! A condition compares contents, not a version number. A counter would have to be raised by commands that
-//! older nodes also apply, and would let every move, split or election invalidate every order.
+//! older nodes also apply, and would let every move, split or election invalidate every request.
 
 use crate::record::{NodeState, Planned, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The state that an order was checked against. The order of the fields is the format.
+/// The state that an admin request was checked against. The order of the fields is part of the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// The names of the labels that the check used. Other labels may change.
     pub labels: BTreeSet<String>,
     /// The [`node_digest`] of all nodes.
     pub nodes: u64,
-    /// The rules of placement.
+    /// The placement rules that the check used.
     pub settings: Settings,
     /// Ranges that must have no operation in flight, each with the generation that it must have.
     pub idle_ranges: Vec<(u64, u64)>,
-    /// Set if the order allows a node to stop.
+    /// The condition on the ranges' majorities. Set only if the request allows a node to stop.
     pub majorities: Option<Majorities>,
 }
 
@@ -31,7 +33,7 @@ pub struct Condition {
 pub struct Majorities {
     /// The node that may stop.
     pub node: u64,
-    /// The other nodes that the check did not count on.
+    /// The other nodes that the check treated as unavailable.
     pub absent: BTreeSet<u64>,
     /// The dependent replica sets that the check saw and accepted. The meta group cannot judge these itself,
     /// because it does not know which replicas vote.
@@ -52,7 +54,8 @@ impl Majorities {
     }
 }
 
-/// Returns the sorted nodes of a range's replicas before and after its operation, whichever step that is at.
+/// Returns the sorted nodes of a range's replicas before and after the `running` operation. The result is the
+/// same at every step of the operation.
 pub fn before_and_after(homes: &[u64], running: Option<&Planned>) -> [Vec<u64>; 2] {
     let (comes, goes) = running.map_or((None, None), |planned| planned.kind.changes(planned.node));
     let (comes, goes) = (comes.map(|node| node.0), goes.map(|node| node.0));

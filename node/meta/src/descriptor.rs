@@ -1,5 +1,7 @@
-//! The descriptor of a range: which keys, which group, whose replicas. Its byte form is versioned and never trusted.
-//! Who changes descriptors, and when, is decided elsewhere.
+//! The range descriptor, which names a range's keys, its Raft group and its replicas.
+//!
+//! The encoding is versioned, and decoding treats its input as untrusted. Other modules decide when a
+//! descriptor changes.
 
 use bytes::Bytes;
 use flotilla_kv::Span;
@@ -7,37 +9,37 @@ use multiraft::{GroupId, Membership, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The only byte form so far.
+/// The format byte of an encoded descriptor. Only one format exists.
 const FORMAT: u8 = 1;
 
-/// A key span and the group that serves it. The range's id is the group's id.
+/// A key span and the Raft group that serves it. The range's ID is the group's ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeDescriptor {
-    /// The group.
+    /// The Raft group that serves the range.
     pub group: GroupId,
-    /// First key, included.
+    /// The range's first key (inclusive).
     pub start: Bytes,
-    /// First key after it; None: to the end of the key space.
+    /// The range's end key (exclusive), or `None` if the range extends to the end of the key space.
     pub end: Option<Bytes>,
-    /// Bumped by split, merge and membership change. While the range is frozen for a merge, its members can change and the
-    /// generation stays. A thaw bumps it.
+    /// The descriptor's version, which a split, a merge or a membership change increases. While the range is
+    /// frozen for a merge, its members can change without a new generation. A thaw increases it.
     pub generation: u64,
-    /// The replicas and where they live.
+    /// The range's replicas, each with the node that hosts it.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
 }
 
-/// Why bytes are no descriptor.
+/// The reason why a descriptor could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Written by a newer version of this program.
+    /// The format byte is unknown, which indicates a newer version of Flotilla.
     #[error("range descriptor format {0} is newer than this program understands")]
     Newer(u8),
-    /// Cut short, or not a descriptor.
+    /// The bytes are truncated, or are not a descriptor.
     #[error("not a range descriptor")]
     Malformed,
 }
 
-/// The byte form after the format byte. Field order is the format.
+/// The encoded fields that follow the format byte. Their order is part of the format.
 #[derive(Serialize, Deserialize)]
 struct Wire<'a> {
     group: u64,
@@ -50,7 +52,7 @@ struct Wire<'a> {
 }
 
 impl RangeDescriptor {
-    /// The range's keys.
+    /// Returns the range's key span.
     pub fn span(&self) -> Span<'_> {
         Span {
             start: &self.start,
@@ -58,12 +60,12 @@ impl RangeDescriptor {
         }
     }
 
-    /// Every replica as a voter: how a group is born at bootstrap.
+    /// Returns a membership in which every replica is a voter, as it is when a group is created at bootstrap.
     pub fn membership(&self) -> Membership {
         Membership::of_voters(self.replicas.iter().map(|(&replica, &node)| (replica, node)))
     }
 
-    /// The replica that lives on this node, if any.
+    /// Returns the replica that `node` hosts, if any.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         let mut replicas = self.replicas.iter();
         replicas
@@ -71,7 +73,7 @@ impl RangeDescriptor {
             .map(|(&replica, _)| replica)
     }
 
-    /// The byte form.
+    /// Encodes the descriptor.
     pub fn encode(&self) -> Bytes {
         let wire = Wire {
             group: self.group.0,
@@ -89,7 +91,7 @@ impl RangeDescriptor {
             .into()
     }
 
-    /// Reads the byte form; trailing bytes are an error.
+    /// Decodes a descriptor. Trailing bytes are an error.
     pub fn decode(bytes: &Bytes) -> Result<RangeDescriptor, DecodeError> {
         let (&format, body) = bytes.split_first().ok_or(DecodeError::Malformed)?;
         if format != FORMAT {

@@ -1,5 +1,6 @@
-//! How meta's commands, queries and answers become bytes: a format byte and postcard, refused when bytes are left over.
-//! And how ids and descriptors, which know no serde, take part.
+//! Encodes the meta group's commands, queries and answers as a format byte followed by postcard data.
+//!
+//! Also provides serde adapters for IDs and descriptors, which do not implement serde's traits.
 
 use crate::descriptor::RangeDescriptor;
 use bytes::Bytes;
@@ -7,22 +8,23 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Deref;
 
-/// First byte of every command, query and answer of the meta group. Others are refused: an older node must not guess.
+/// The first byte of every command, query and answer of the meta group. Any other value is rejected, so that
+/// an older node cannot misread a newer format.
 pub const FORMAT: u8 = 3;
 
-/// Bytes that are nothing of a format this node knows.
+/// The error for bytes that are not a message in a format that this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a message of the meta group in format {FORMAT}")]
 pub struct Undecodable;
 
-/// Format byte and postcard.
+/// Encodes `value` as the format byte followed by postcard data.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     postcard::to_extend(value, vec![FORMAT])
         .expect("these types always encode")
         .into()
 }
 
-/// The reverse; refuses trailing bytes.
+/// Decodes the output of [`encode`]. Rejects trailing bytes.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecodable> {
     match bytes.split_first() {
         Some((&FORMAT, rest)) => match postcard::take_from_bytes(rest) {
@@ -33,7 +35,8 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecodable
     }
 }
 
-/// A descriptor inside a message: its own bytes, with their own format number.
+/// A range descriptor inside a message. It is serialized in the descriptor's own encoding, which has its own
+/// format number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described(pub RangeDescriptor);
 
@@ -59,7 +62,7 @@ impl<'de> Deserialize<'de> for Described {
     }
 }
 
-/// For `#[serde(with = "node_id")]`.
+/// Serializes a `NodeId` as a `u64`, for use with `#[serde(with = "node_id")]`.
 pub(crate) mod node_id {
     use multiraft::NodeId;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -73,7 +76,7 @@ pub(crate) mod node_id {
     }
 }
 
-/// For `#[serde(with = "group_id")]`.
+/// Serializes a `GroupId` as a `u64`, for use with `#[serde(with = "group_id")]`.
 pub(crate) mod group_id {
     use multiraft::GroupId;
     use serde::{Deserialize, Deserializer, Serializer};

@@ -1,4 +1,4 @@
-//! Evaluates queries against the meta group's applied rows. Changes nothing.
+//! Evaluates read-only queries against the meta group's applied rows.
 
 use crate::answer::{Answer, KnownRange, News, NodeList, Overview, Placement, Refused, Summary};
 use crate::apply::maintenance;
@@ -11,7 +11,7 @@ use flotilla_kv::State;
 use flotilla_kv::state::clock;
 use std::ops::ControlFlow;
 
-/// The answer to an encoded query.
+/// Evaluates an encoded query and returns the encoded answer.
 pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8]) -> Bytes {
     let answer = match Query::decode(query) {
         Ok(query) => answer(state, query),

@@ -3,25 +3,28 @@
 use crate::answer::Refused;
 use multiraft::Refusal;
 
-/// Why there is no answer of the kind that was asked for.
+/// The reason why a request to the meta group did not return the expected answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failed {
-    /// The meta group says no, and will again.
+    /// The meta group rejected the request, and would reject it again in the same state.
     #[error("{0}")]
     Refused(Refused),
-    /// Nobody took it: it has no effect and may be sent again.
+    /// No leader accepted the request. It had no effect and may be retried.
     #[error("the meta group cannot be reached: {0}")]
     Unavailable(Refusal),
-    /// It may or may not have taken effect. All commands but `grant` may be sent again; a grant that was lost costs ids.
-    #[error("the meta group may or may not have heard of it")]
+    /// The request may or may not have taken effect. Every command except `Grant` may be repeated. A lost
+    /// grant wastes its IDs.
+    #[error("the meta group may or may not have applied the request")]
     Unknown,
-    /// It needs rules that some node does not have.
+    /// The command needs a feature level that not all nodes are known to support.
     #[error(
-        "not all nodes are known to have this version, which this needs: upgrade those that have not, or try again in a moment if one has \
-             just joined (a node that was never started counts for an hour)"
+        "this needs a version that not all nodes are known to run: upgrade the older nodes, or try again in a \
+         moment if a node has just joined (a node that was never started blocks this for an hour)"
     )]
     Outdated,
-    /// The answer is of a version that this node does not understand.
-    #[error("the meta group's answer is not understood: is another version of flotilla running there?")]
+    /// The answer comes from a version that this node does not understand.
+    #[error(
+        "cannot decode the meta group's response: check whether its leader runs another version of flotilla"
+    )]
     NotUnderstood,
 }

@@ -1,5 +1,7 @@
-//! The decoders of the meta group as functions of bytes, and encodings that they must take: for fuzzers and for the tests
-//! that replay what they found.
+//! Fuzz targets for the meta group's decoders and state machine, and valid seed inputs for them.
+//!
+//! Fuzzers use these functions, and so do the tests that replay their findings. Each target returns `true` if
+//! its input could be decoded.
 
 use crate::condition::{Condition, Majorities};
 use crate::descriptor::RangeDescriptor;
@@ -14,14 +16,14 @@ use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// A command of the meta group's log.
+/// Decodes `data` as a command, and checks that it survives a round trip.
 pub fn command(data: &[u8]) -> bool {
     again(Command::decode(data).ok(), Command::encode, |bytes| {
         Command::decode(bytes).ok()
     })
 }
 
-/// A command, applied twice to a small cluster: whatever it is, there is an answer, and no invariant breaks.
+/// Applies `data` twice to a small cluster. Any input must produce an answer and keep all invariants.
 pub fn apply(data: &[u8]) -> bool {
     let mut rows = rows();
     for stamp in [1_000, 2_000] {
@@ -33,7 +35,7 @@ pub fn apply(data: &[u8]) -> bool {
     Command::decode(data).is_ok()
 }
 
-/// A query, evaluated on a small cluster.
+/// Evaluates `data` as a query on a small cluster, and checks that the query survives a round trip.
 pub fn query(data: &[u8]) -> bool {
     Answer::decode(&evaluate(&rows(), data)).expect("a query answers with an answer");
     again(Query::decode(data).ok(), Query::encode, |bytes| {
@@ -41,7 +43,7 @@ pub fn query(data: &[u8]) -> bool {
     })
 }
 
-/// An answer.
+/// Decodes `data` as an answer, and checks that it survives a round trip.
 pub fn answer(data: &[u8]) -> bool {
     again(Answer::decode(data).ok(), Answer::encode, |bytes| {
         Answer::decode(bytes).ok()
@@ -62,7 +64,7 @@ fn again<T: PartialEq + Debug>(
     true
 }
 
-/// A small cluster.
+/// Returns the meta group's rows for a small cluster.
 fn rows() -> BTreeMap<Bytes, Bytes> {
     let mut rows = BTreeMap::new();
     let mut applier = Applier::begin(&mut rows);
@@ -200,13 +202,13 @@ fn conditional_commands() -> Vec<Command> {
     ]
 }
 
-/// Commands: one of each kind.
+/// Returns encoded commands of every kind as seed inputs.
 pub fn command_seeds() -> Vec<Vec<u8>> {
     let all = commands().into_iter().chain(conditional_commands());
     all.map(|one| one.encode().to_vec()).collect()
 }
 
-/// Queries: one of each kind.
+/// Returns encoded queries of every kind as seed inputs.
 pub fn query_seeds() -> Vec<Vec<u8>> {
     let queries = [
         Query::NodeList { known_version: 300 },
@@ -226,7 +228,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }
 
-/// Answers: one of each kind.
+/// Returns encoded answers of every kind as seed inputs.
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     let (node, operation, entry) = (record(), operation(), entry());
     let node_list = |news| NodeList {
@@ -273,7 +275,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         Answer::Overview(Box::new(overview)),
     ];
     let refusals = refusals().into_iter().map(Answer::Refused);
-    // The files of the corpus are numbered in this order: what is new comes last.
+    // The corpus files are numbered in this order, so append new seeds at the end.
     let newest = [
         Answer::Merged(vec![(5, 2)]),
         Answer::Placement(Placement {

@@ -1,17 +1,32 @@
-//! The meta group: which nodes there are, which ranges, who was given which ids, what is under way, and why.
-//! Pure: no tokio, redb, clock or rng. It sees its rows through `kv::State`, time as stamps.
+//! The state machine of the meta group, the Raft group that stores the cluster's metadata.
 //!
-//! *The authority for a range is its own group.* The map here is what leaders reported, ordered by generation: it may
-//! have gaps and be late, and no data group needs it to read, write, elect or split.
+//! It holds the nodes, the range map, the ID allocator, the placement rules, the operations in flight, and a
+//! journal of decisions. The crate is deterministic and uses no tokio, redb, clock or random numbers. It
+//! accesses rows through `flotilla_kv::State`, and takes the time from the timestamps of log entries.
 //!
-//! Invariants, asserted where they could break, in release builds too:
-//! * **G1** No id is given out twice: the lowest one that nobody has only grows, and no descriptor in the map names one from
-//!   there on.
-//! * **G2** No two ranges of the map share a key.
-//! * **G3** For no group does the map go back in generation, not even while it has no range of it.
-//! * **G4** A node's file never changes once it has joined, and no two nodes have one file.
-//! * **G5** At most one operation is under way in a group.
-//! * **G6** What counts versions and numbers only grows: who has the newest version has missed nothing.
+//! *Each range's own group is the authority for that range.* The map contains only what leaders have
+//! reported, ordered by generation. It may lag and have gaps, and no data group needs it to read, write,
+//! elect a leader or split.
+//!
+//! # Stored texts
+//!
+//! Applying an entry can write text into a row: a journal entry, an operation's step, or the message of a
+//! refusal. Replicas of different versions apply the same entries and must write the same bytes, so these
+//! texts must never change. Reword them for display instead, as [`Operation::step_text`] does. Texts that a
+//! proposer puts into a command may change.
+//!
+//! # Invariants
+//!
+//! These are asserted wherever they could break, in release builds too.
+//!
+//! * **G1** No ID is allocated twice. The lowest unallocated ID only increases, and all IDs in the map are
+//!   below it.
+//! * **G2** No two ranges in the map share a key.
+//! * **G3** A group's recorded generation never decreases, even while the map has no range for the group.
+//! * **G4** A node's state file never changes once the node has joined, and no two nodes have the same file.
+//! * **G5** A group has at most one operation in flight.
+//! * **G6** Versions and sequence numbers only increase, so a reader with the newest version has missed no
+//!   change.
 
 pub mod answer;
 mod apply;

@@ -1,5 +1,7 @@
-//! The map of ranges. What a leader reports of a range is accepted only if it is newer than every other range that it overlaps.
-//! So the map never holds two ranges for one key, and for no group does it go back in generation. It may have gaps.
+//! Maintains the range map from the reports of range leaders.
+//!
+//! A reported descriptor is accepted only if it is newer than every other range that it overlaps. So the map
+//! never holds two ranges for one key, and a group's generation never decreases. The map may have gaps.
 
 use crate::answer::KnownRange;
 use crate::descriptor::RangeDescriptor;
@@ -13,23 +15,24 @@ use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-/// What became of one reported descriptor.
+/// The result of applying one reported descriptor to the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is in the map now.
+    /// The descriptor was stored in the map.
     Accepted,
-    /// The map has it already.
+    /// The map already has this descriptor and leader.
     Known,
-    /// The map knows better.
+    /// The map has newer information about this group or its keys.
     Stale,
-    /// It cannot be true.
+    /// The descriptor is invalid. The text is stored in the journal, so existing texts must not change.
     Impossible(String),
 }
 
-/// Nobody led it yet.
+/// The placeholder leader of a range for which no leader has reported yet.
 pub(crate) const NOBODY: NodeId = NodeId(0);
 
-/// Whether a descriptor may be true, given the ids that were given out.
+/// Checks that a descriptor is valid, given that only IDs below `next_id` have been allocated. The error
+/// texts are stored in the journal, so they must not change.
 pub(crate) fn check(range: &RangeDescriptor, next_id: u64) -> Result<(), String> {
     let group = range.group;
     let is_meta = group == GroupId::META;
@@ -52,7 +55,7 @@ pub(crate) fn check(range: &RangeDescriptor, next_id: u64) -> Result<(), String>
     }
 }
 
-/// Takes a descriptor that `leader` reported, leading it in `term`.
+/// Applies a descriptor to the map. `leader` reported it while leading the range in `term`.
 pub(crate) fn accept<S: State + ?Sized>(
     state: &mut S,
     ledger: &mut Ledger,
@@ -67,7 +70,7 @@ pub(crate) fn accept<S: State + ?Sized>(
     }
 }
 
-/// The meta group's own descriptor is no part of the map: it has no keys.
+/// Stores the meta group's own descriptor. It is kept outside the map, because the group has no keys.
 fn accept_meta<S: State + ?Sized>(
     state: &mut S,
     ledger: &mut Ledger,
@@ -114,7 +117,8 @@ fn accept_range<S: State + ?Sized>(
     if !overlapped.iter().all(is_newer) {
         return Verdict::Stale;
     }
-    // Its own row may lie outside of its new span: after a merge with its left neighbour was undone, say.
+    // The group's old row may lie outside its new span, for example after a merge with its left neighbour was
+    // undone.
     if let Some(row) = row {
         state.delete(row);
         ledger.ranges -= 1;
@@ -133,7 +137,7 @@ fn accept_range<S: State + ?Sized>(
     Verdict::Accepted
 }
 
-/// The group is over: whatever is said of it from now on is old.
+/// Removes a merged group from the map, and marks it so that all later reports of it count as stale.
 pub(crate) fn end<S: State + ?Sized>(state: &mut S, ledger: &mut Ledger, group: GroupId) {
     let known: Option<GroupRow> = rows::get(state, &rows::group(group));
     if let Some(row) = known.and_then(|known| known.row) {
@@ -148,7 +152,8 @@ pub(crate) fn end<S: State + ?Sized>(state: &mut S, ledger: &mut Ledger, group: 
     put_group(state, group, &over);
 }
 
-/// For every group that was ever reported, the generation below which it is not heard any more; None: it was merged away.
+/// Returns the lowest generation that the map still accepts for each group that was ever reported. The value
+/// is `None` if the group was merged away.
 pub fn generations<S: State + ?Sized>(state: &S) -> BTreeMap<u64, Option<u64>> {
     let (mut found, first) = (BTreeMap::new(), rows::single(Table::Groups));
     rows::scan(
@@ -166,9 +171,9 @@ pub fn generations<S: State + ?Sized>(state: &S) -> BTreeMap<u64, Option<u64>> {
 
 /// The part of the meta group's state that `flotilla debug recover` plans from.
 pub struct Contents {
-    /// The map, in key order.
+    /// The range map, in key order.
     pub ranges: Vec<KnownRange>,
-    /// The lowest id that has not been granted.
+    /// The lowest ID that has not been allocated.
     pub next_id: u64,
     pub nodes: Vec<NodeRecord>,
     /// The labels that operators have set, by node.
@@ -192,7 +197,8 @@ pub fn contents<S: State + ?Sized>(state: &S) -> Contents {
     }
 }
 
-/// Compares with what is known of the same group: the row to write, or why there is none to write.
+/// Compares a report with what the map knows of the same group. Returns the row to write, or the verdict if
+/// there is nothing to write.
 fn judge(
     known: Option<&KnownRange>,
     highest: Option<u64>,
@@ -215,7 +221,7 @@ fn judge(
             range.group, range.generation
         )));
     }
-    // Who leads in one term is settled; an older term tells nothing of who leads now.
+    // A term has only one leader, and a report from an older term does not show the current one.
     if known.leader != NOBODY && term <= known.term {
         (new.leader, new.term) = (known.leader, known.term);
     }
@@ -226,7 +232,7 @@ fn judge(
     }
 }
 
-/// The rows of all ranges that share a key with this one.
+/// Returns the row keys and entries of all ranges that share a key with `range`.
 fn overlapped<S: State + ?Sized>(state: &S, range: &RangeDescriptor) -> Vec<(Bytes, KnownRange)> {
     let mut found = Vec::new();
     rows::ranges_behind(state, &range.start, |row, other| {
@@ -247,7 +253,7 @@ fn assert_alone<S: State + ?Sized>(state: &S, range: &RangeDescriptor) {
     );
 }
 
-/// Takes ranges of other groups out of the map; how far they had come is remembered.
+/// Removes the overlapped ranges of other groups from the map, but keeps their generations.
 fn displace<S: State + ?Sized>(
     state: &mut S,
     ledger: &mut Ledger,

@@ -1,5 +1,8 @@
-//! Applies orders about nodes and the rules of placement. `balance/orders.rs` has checked that an order is
-//! safe, and `condition.rs` that this check still holds. This file refuses only what is impossible.
+//! Applies admin requests that change nodes or the placement rules.
+//!
+//! `flotilla-placement` has already checked that a request is safe, and `apply/conditional.rs` verifies that
+//! this check still holds. This module rejects only impossible requests. Texts that reach the journal must
+//! not change (see the crate's documentation).
 
 use crate::answer::{Answer, KnownRange, Refused};
 use crate::apply::{Applier, Outcome, check_count, check_text, check_word};
@@ -11,14 +14,15 @@ use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-/// Numbers of replicas that a range can have: an even one bears no more failures than one less.
+/// The allowed numbers of replicas per range. An even number tolerates no more failures than the odd number
+/// below it.
 const REPLICAS: [u8; 4] = [1, 3, 5, 7];
 
 impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn set_node(&mut self, node: NodeId, state: NodeState, reason: String) -> Outcome {
         check_text(&reason)?;
         let record = self.node(node)?;
-        // Whoever did not come yet is expected again.
+        // A node that has never joined returns to `Expected` instead of `Joined`.
         let state = match (state, record.file) {
             (NodeState::Joined, None) => NodeState::Expected,
             _ => state,
@@ -55,6 +59,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.set_node(node, NodeState::Joined, reason)
     }
 
+    /// Checks that the node may change to `state`. The refusals are stored in the journal, so their texts must
+    /// not change.
     fn may_become(&self, record: &NodeRecord, state: NodeState) -> Result<(), Refused> {
         let node = record.member.node;
         match (record.state, state) {
@@ -78,7 +84,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Some group that has a replica on the node, as far as it was reported.
+    /// Returns any group that has a replica on `node`, according to the reported descriptors.
     fn replica_on(&self, node: NodeId) -> Option<GroupId> {
         let meta = rows::known(self.state, GroupId::META);
         let lives = |known: &KnownRange| known.range.replica_on(node).is_some();
@@ -115,7 +121,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             None => format!("{name} as the node says"),
         });
         let said = said.collect::<Vec<_>>().join(", ");
-        self.put_node(&record); // everybody hears of it
+        self.put_node(&record); // raises the node list's version, so all nodes fetch the labels
         self.note(JournalKind::Node, true, format!("node {}", node.0), said);
         Ok(Answer::Done)
     }
@@ -123,7 +129,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn configure(&mut self, settings: Settings) -> Outcome {
         if !REPLICAS.contains(&settings.replicas) {
             return Err(Refused::Unfit(format!(
-                "a range has 1, 3, 5 or 7 replicas, not {}: an even number bears no more failures than one less",
+                "a range has 1, 3, 5 or 7 replicas, not {}: an even number tolerates no more failures \
+                 than the odd number below it",
                 settings.replicas
             )));
         }
@@ -156,7 +163,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(Answer::Done)
     }
 
-    /// Only this is set: an operator may have changed the rules since the scheduler read them.
+    /// Sets `Settings::ranges` if it is still 0. Keeps the other settings, because an operator may have
+    /// changed them since the scheduler read them.
     pub(crate) fn count_ranges(&mut self, ranges: u32) -> Outcome {
         let settings = rows::settings(self.state);
         if settings.ranges == 0 {

@@ -1,5 +1,10 @@
-//! Operations in flight: one at a time in a group, fenced by its generation, remembered for a while after they ended.
-//! Who carries them out is not known here.
+//! Tracks operations, such as replica moves and merges. The leaders of the ranges carry them out.
+//!
+//! A group has at most one operation in flight, and an operation starts only if it was planned for the
+//! group's current generation. The most recent finished operations are kept.
+//!
+//! The steps, journal texts and refusals that this module produces are stored in rows, so they must not
+//! change (see the crate's documentation).
 
 use crate::answer::{Answer, KnownRange, Refused};
 use crate::apply::{Applier, Outcome, check_count, check_text};
@@ -11,13 +16,15 @@ use flotilla_kv::State;
 use multiraft::{GroupId, NodeId};
 use std::ops::{Bound, ControlFlow};
 
-/// Whether older nodes know operations of this kind: then the rows must come out as theirs do, those of the journal too.
+/// Returns `true` if nodes at the base feature level know this kind of operation. Applying it must then write
+/// the same rows as those nodes do, including the journal.
 fn is_of_first_rules(kind: OperationKind) -> bool {
     matches!(kind, OperationKind::AddReplica | OperationKind::SplitRange)
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Begins an operation. The same plan again, after an answer was lost, is the same operation.
+    /// Starts an operation. Repeating a running operation's plan, as after a lost answer, returns that
+    /// operation's ID.
     pub(crate) fn begin_operation(&mut self, planned: Planned) -> Outcome {
         check_text(&planned.inputs)?;
         check_text(&planned.reason)?;
@@ -53,7 +60,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// The operation that this is already, if it may begin.
+    /// Checks that the operation may start. Returns the ID of the running operation with the same plan, if
+    /// there is one.
     fn may_begin(&self, planned: &Planned) -> Result<Option<u64>, Refused> {
         self.node(planned.node)?;
         let running: Vec<Operation> = rows::all(self.state, Table::Running);
@@ -74,8 +82,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Whether the range has the replicas that this is about. What ranges' leaders plan for themselves is not looked at: older nodes did not,
-    /// and all must decide alike.
+    /// Checks that the range has the replicas that the plan assumes. Skips the kinds that range leaders plan
+    /// themselves, because older nodes do not check them and all replicas must decide alike.
     fn check_fit(&self, planned: &Planned) -> Result<(), Refused> {
         let Planned {
             kind, group, node, ..
@@ -102,7 +110,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         .map_err(Refused::Unfit)
     }
 
-    /// Only neighbours merge, and neither of them in two ways at a time.
+    /// Checks that `into` is the left neighbour of `right`, and that neither range takes part in another
+    /// merge.
     fn check_merge(&self, right: &KnownRange, into: GroupId) -> Result<(), Refused> {
         let id = right.range.group;
         let left = rows::known(self.state, into).filter(|_| into != GroupId::META);
@@ -124,7 +133,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// The highest generation that was reported of a group; 0: none was.
+    /// Returns the highest reported generation of `group`, or 0 if it was never reported.
     fn generation(&self, group: GroupId) -> u64 {
         if group == GroupId::META {
             let known: Option<KnownRange> = rows::get(self.state, &rows::single(Table::Meta));
@@ -147,7 +156,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             id: self.ledger.operations,
             planned,
             state: OperationState::Running,
-            step: "begins".to_owned(),
+            step: Operation::FIRST_STEP.to_owned(),
             begun: self.clock(),
             changed: self.clock(),
         };
@@ -159,7 +168,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         operation.id
     }
 
-    /// Something was done already. Told twice, after an answer was lost, it is written down once, unless much came between.
+    /// Records a completed action as a finished operation. A repeat after a lost answer is ignored, unless
+    /// another operation has been created in between.
     pub(crate) fn record(&mut self, planned: Planned, step: String) -> Outcome {
         for text in [&planned.inputs, &planned.reason, &step] {
             check_text(text)?;
@@ -196,7 +206,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.forget_oldest();
     }
 
-    /// An operation takes a step.
+    /// Updates the step of a running operation.
     pub(crate) fn progress(&mut self, id: u64, step: String) -> Outcome {
         check_text(&step)?;
         let mut operation = self.running(id)?;
@@ -206,7 +216,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(Answer::Done)
     }
 
-    /// Ends an operation.
+    /// Finishes an operation and records the result in the journal.
     pub(crate) fn end(&mut self, id: u64, ending: Ending, reason: String) -> Outcome {
         check_text(&reason)?;
         let ended: Option<Operation> = rows::get(self.state, &rows::numbered(Table::Ended, id));
@@ -234,7 +244,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(Answer::Done)
     }
 
-    /// A group is over, and so is its operation: the group may never have a leader again who would say so.
+    /// Removes a merged range from the map. Also finishes its operation, because the range may never again
+    /// have a leader that could do so.
     pub(crate) fn merged(&mut self, group: GroupId, into: GroupId) -> Outcome {
         map::end(self.state, &mut self.ledger, group);
         rows::put(self.state, rows::numbered(Table::Merged, group.0), &into.0);
@@ -246,7 +257,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             OperationKind::MergeRange { .. } => Ending::Done,
             _ => Ending::Failed,
         };
-        self.end(operation.id, ending, "its neighbour has its keys".to_owned())
+        self.end(operation.id, ending, Operation::MERGED_STEP.to_owned())
     }
 
     fn running(&self, id: u64) -> Result<Operation, Refused> {
@@ -274,7 +285,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 ControlFlow::Break(())
             },
         );
-        let oldest = oldest.expect("more of them than the limit");
+        let oldest = oldest.expect("the number of finished operations exceeds the limit, so one exists");
         self.state.delete(&rows::numbered(Table::Ended, oldest));
         self.ledger.ended -= 1;
     }

@@ -1,63 +1,64 @@
-//! The reads of the meta group: types and their encoding. Their evaluation is in `evaluate.rs`.
+//! The queries of the meta group, and their encoding. `evaluate.rs` executes them.
 
 use crate::encoding::{self, Undecodable};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A read. Variants are only ever appended: their order is the format.
+/// A read from the meta group. The order of the variants is part of the format, so only append new ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// The nodes and the meta group's own descriptor. Answers `NodeList`; without them when the version is the known one.
+    /// Reads the nodes and the meta group's own descriptor. Answers `NodeList`, which omits both if
+    /// `known_version` is current.
     NodeList {
-        /// The version that the asker has; 0: none.
+        /// The version of the node list that the requester has, or 0 if it has none.
         known_version: u64,
     },
-    /// The map in key order. Answers `Ranges`.
+    /// Reads one page of the range map, in key order. Answers `Ranges`.
     Ranges {
-        /// Ranges that end behind this key.
+        /// The page starts with the first range that ends after this key.
         from: Vec<u8>,
-        /// At most so many, and at most `limits::PAGE_ROWS_MAX`.
+        /// The maximum number of ranges to return, capped at `limits::PAGE_ROWS_MAX`.
         limit: u32,
     },
-    /// Operations under way, then those that ended, newest first. Answers `Operations`.
+    /// Reads the operations in flight, followed by the finished ones, newest first. Answers `Operations`.
     Operations,
-    /// One operation. Answers `Operations` with one or none.
+    /// Reads one operation. Answers `Operations`, which is empty if the operation is unknown.
     Operation {
-        /// Its id.
+        /// The operation's ID.
         id: u64,
     },
-    /// Decisions, newest first. Answers `Journal`.
+    /// Reads journal entries, newest first. Answers `Journal`.
     Journal {
-        /// Only those before this number; 0: from the newest on.
+        /// Only entries with a lower sequence number are returned. 0 starts at the newest entry.
         before: u64,
-        /// At most so many, and at most `limits::PAGE_ROWS_MAX`.
+        /// The maximum number of entries to return, capped at `limits::PAGE_ROWS_MAX`.
         limit: u32,
     },
-    /// The whole at a glance. Answers `Overview`.
+    /// Reads an overview of the meta group's state. Answers `Overview`.
     Overview {
-        /// With so many of the newest decisions, at most `limits::PAGE_ROWS_MAX`.
+        /// The number of recent journal entries to include, capped at `limits::PAGE_ROWS_MAX`.
         journal: u32,
     },
-    /// What moves now, and how replicas are placed. Answers `Placement`.
+    /// Reads the running operations and the placement rules. Answers `Placement`.
     Placement,
-    /// Which of these groups are over, because a neighbour has absorbed them. Answers `Merged`.
+    /// Asks which of these groups have been merged into a neighbour. Answers `Merged`.
     Merged {
-        /// Their ids, up to `limits::PAGE_ROWS_MAX`.
+        /// The IDs of the groups to check, up to `limits::PAGE_ROWS_MAX`.
         groups: Vec<u64>,
     },
-    /// The nodes for which maintenance is announced. Answers `Maintenance`.
+    /// Reads the nodes for which maintenance is announced. Answers `Maintenance`.
     Maintenance,
-    /// The group's clock. Answers `Clock`.
+    /// Reads the meta group's clock. Answers `Clock`.
     Clock,
 }
 
 impl Query {
-    /// The bytes to send.
+    /// Encodes the query for sending.
     pub fn encode(&self) -> Bytes {
         encoding::encode(self)
     }
 
-    /// Reads what was sent.
+    /// Decodes a received query.
     pub fn decode(bytes: &[u8]) -> Result<Query, Undecodable> {
         encoding::decode(bytes)
     }

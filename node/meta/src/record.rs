@@ -1,4 +1,6 @@
-//! What the meta group remembers: nodes, operations, decisions. Plain data; field order is the format.
+//! The records that the meta group stores: nodes, operations, journal entries and placement rules.
+//!
+//! The order of fields and variants is part of the format.
 
 use crate::encoding::{group_id, node_id};
 use multiraft::{GroupId, NodeId};
@@ -6,33 +8,34 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Where a node is reached, `host:port` each; empty: it does not say.
+/// A node's addresses, each as `host:port`. An address is empty if the node has not reported it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// Nodes and native clients, over QUIC.
+    /// The QUIC address for other nodes and native clients.
     pub quic: String,
-    /// Metrics, health and administration.
+    /// The HTTP address for metrics, health checks and administration.
     pub http: String,
-    /// Redis clients.
+    /// The address for Redis clients.
     pub resp: String,
 }
 
-/// A node as it presents itself.
+/// The information that a node reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
+    /// The node's ID.
     #[serde(with = "node_id")]
     pub node: NodeId,
-    /// Where it is reached.
+    /// The addresses at which the node can be reached.
     pub addresses: Addresses,
-    /// What operators say of it; `zone` is where it stands or falls together with others.
+    /// The labels that operators gave the node. The label `zone` names its failure domain.
     pub labels: BTreeMap<String, String>,
-    /// The version of its program.
+    /// The version of Flotilla that the node runs.
     pub version: String,
 }
 
 impl Member {
-    /// A node that was not heard yet.
+    /// Returns the entry for a founding node that has not joined yet, of which only the QUIC address is
+    /// known.
     pub fn expected(node: NodeId, address: &str) -> Member {
         Member {
             node,
@@ -46,28 +49,29 @@ impl Member {
     }
 }
 
-/// How far a node has come.
+/// A node's membership state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
-    /// The cluster was founded with it; it has not joined yet.
+    /// The node is a founding member, but has not joined yet.
     Expected,
-    /// It joined with a file of its own.
+    /// The node has joined with its own state file.
     Joined,
-    /// It joined, and is to lead nothing: somebody wants to stop it for a while.
+    /// The node has joined but should lead no range, because an operator wants to stop it for a while.
     Draining,
-    /// Its replicas go to other nodes, and none come.
+    /// The node is being decommissioned. Its replicas move to other nodes, and it gets no new ones.
     Leaving,
-    /// It has no replicas any more, and cannot come back.
+    /// The node has been decommissioned. It has no replicas and cannot rejoin.
     Left,
 }
 
 impl NodeState {
-    /// Whether it is to have replicas.
+    /// Returns `true` if a node in this state should hold replicas.
     pub fn serves(self) -> bool {
         matches!(self, NodeState::Joined | NodeState::Draining)
     }
 }
 
+// These names are stored in the journal, so they must not change.
 impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -80,46 +84,47 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// A node of the cluster.
+/// The meta group's record of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// How it presented itself last.
+    /// The latest information that the node reported about itself.
     pub member: Member,
-    /// The uuid of its state file; None until it joins. It never changes: another file needs another node id.
+    /// The UUID of the node's state file, or `None` until the node joins. It never changes afterwards, so a
+    /// new file needs a new node ID.
     pub file: Option<u128>,
-    /// How far it has come.
+    /// The node's membership state.
     pub state: NodeState,
-    /// When it came to that state (the group clock, milliseconds since 1970).
+    /// The time at which the node entered `state`, in milliseconds since 1970 by the group clock.
     pub since: u64,
 }
 
-/// What an operation does.
+/// The kind of an operation. In the variants, `node` means [`Planned::node`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
-    /// A replica on `node`: first a learner, then, caught up, a voter.
+    /// Adds a replica on `node` as a learner, and promotes it to a voter once it has caught up.
     AddReplica,
-    /// A range was split; `node` did it.
+    /// Records that `node` has split a range.
     SplitRange,
-    /// The replica on `node` ends.
+    /// Removes the replica on `node`.
     RemoveReplica,
-    /// A replica on `node` takes the place of the one on this node.
+    /// Replaces the replica on `from` with a new one on `node`.
     MoveReplica {
-        /// Where it is until then.
+        /// The node that loses its replica.
         #[serde(with = "node_id")]
         from: NodeId,
     },
-    /// `node` leads the range.
+    /// Transfers the range's leadership to `node`.
     TransferLeader,
-    /// The range ends, and its left neighbour has its keys.
+    /// Merges the range into its left neighbour, which takes over its keys.
     MergeRange {
-        /// The neighbour.
+        /// The left neighbour, which survives the merge.
         #[serde(with = "group_id")]
         into: GroupId,
     },
 }
 
 impl OperationKind {
-    /// The nodes that have a replica with it and had none, and the other way round.
+    /// Returns the node that gains a replica and the node that loses one, if the operation targets `node`.
     pub fn changes(self, node: NodeId) -> (Option<NodeId>, Option<NodeId>) {
         match self {
             OperationKind::AddReplica => (Some(node), None),
@@ -132,6 +137,7 @@ impl OperationKind {
     }
 }
 
+// These names are stored in the journal, so they must not change.
 impl fmt::Display for OperationKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -145,22 +151,22 @@ impl fmt::Display for OperationKind {
     }
 }
 
-/// An operation that somebody wants to begin.
+/// The plan for an operation, as it is submitted to the meta group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
-    /// What it does.
+    /// The kind of operation.
     pub kind: OperationKind,
-    /// To which group.
+    /// The group that the operation changes.
     #[serde(with = "group_id")]
     pub group: GroupId,
-    /// The group's generation that it was planned for.
+    /// The generation of the group for which the operation was planned.
     pub generation: u64,
-    /// On which node.
+    /// The node that the operation targets. Its role depends on [`OperationKind`].
     #[serde(with = "node_id")]
     pub node: NodeId,
-    /// What was known, as text.
+    /// A description of the facts on which the plan is based.
     pub inputs: String,
-    /// Why this and nothing else.
+    /// The reason why this operation was chosen.
     pub reason: String,
 }
 
@@ -176,26 +182,27 @@ impl Planned {
     }
 }
 
-/// How an operation ended.
+/// The result of a finished operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
-    /// As planned.
+    /// The operation completed as planned.
     Done,
-    /// It was given up.
+    /// The operation could not complete and was abandoned.
     Failed,
-    /// An operator took it back.
+    /// An operator cancelled the operation.
     Cancelled,
 }
 
-/// Where an operation stands.
+/// The state of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationState {
-    /// Under way.
+    /// The operation is in flight.
     Running,
-    /// It ended.
+    /// The operation has finished with this result.
     Ended(Ending),
 }
 
+// These names are stored in the journal, so they must not change.
 impl fmt::Display for OperationState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -207,20 +214,20 @@ impl fmt::Display for OperationState {
     }
 }
 
-/// An operation.
+/// A change to a range, such as a replica move or a merge, that the meta group tracks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Its id, counted from 1.
+    /// The operation's ID. IDs start at 1.
     pub id: u64,
-    /// What was planned.
+    /// The plan that the operation carries out.
     pub planned: Planned,
-    /// Where it stands.
+    /// Whether the operation is running or has finished.
     pub state: OperationState,
-    /// What it does now, or how it ended, in words.
+    /// A description of the current step, or of the result once the operation has finished.
     pub step: String,
-    /// When it began (the group clock, milliseconds since 1970).
+    /// The time at which the operation started, in milliseconds since 1970 by the group clock.
     pub begun: u64,
-    /// When it came to this step.
+    /// The time at which `step` was last updated, in milliseconds since 1970 by the group clock.
     pub changed: u64,
 }
 
@@ -229,40 +236,51 @@ impl Operation {
     /// The step is stored as text, and other nodes match this prefix, so it must not change.
     pub const AWAITS_SPACE: &str = "waiting for disk space on node";
 
-    /// Returns a sentence for commands that wait, if the operation is waiting for disk space.
+    /// The step of a new operation. The state machine stores it, so it must not change.
+    pub(crate) const FIRST_STEP: &str = "begins";
+
+    /// The last step of an operation whose range was merged away. The state machine stores it, so it must not
+    /// change.
+    pub(crate) const MERGED_STEP: &str = "its neighbour has its keys";
+
+    /// Returns a message for `--wait` to print if the operation is waiting for disk space.
     pub fn space_remark(&self) -> Option<String> {
         let is_waiting = self.state == OperationState::Running && self.step.starts_with(Self::AWAITS_SPACE);
         is_waiting.then(|| format!("range {} is {}", self.planned.group.0, self.step))
     }
 
-    /// Returns the step for display. The stored step of a finished merge does not name the ranges, and cannot
-    /// change because replicas of all versions must write the same row.
+    /// Returns the step for display. The steps that the state machine writes itself are reworded here. Their
+    /// stored form cannot change, because replicas of all versions must write the same row.
     pub fn step_text(&self) -> String {
         match (self.planned.kind, self.state) {
             (OperationKind::MergeRange { into }, OperationState::Ended(Ending::Done)) => {
                 format!("range {} was merged into range {}", self.planned.group.0, into.0)
+            }
+            (_, OperationState::Running) if self.step == Self::FIRST_STEP => "starting".to_owned(),
+            (_, OperationState::Ended(Ending::Failed)) if self.step == Self::MERGED_STEP => {
+                format!("range {} was merged into its neighbour", self.planned.group.0)
             }
             _ => self.step.clone(),
         }
     }
 }
 
-/// What a decision was about.
+/// The category of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JournalKind {
     /// The cluster was founded.
     Founded,
-    /// A node joined, or was refused.
+    /// A node joined, or was rejected.
     Join,
-    /// Ids were given out, or refused.
+    /// A block of IDs was allocated to a node.
     Grant,
-    /// A report was refused that says what cannot be.
+    /// A range report was rejected because its descriptor is invalid.
     Report,
-    /// An operation began, was refused, or ended.
+    /// An operation started, was rejected, or finished.
     Operation,
-    /// An operator said what is to become of a node, or how it is labelled.
+    /// A request to change a node's membership state or labels was granted or rejected.
     Node,
-    /// An operator changed the rules of placement.
+    /// An operator changed the placement rules.
     Settings,
 }
 
@@ -280,37 +298,39 @@ impl fmt::Display for JournalKind {
     }
 }
 
-/// A decision.
+/// An entry of the journal, in which the meta group records its decisions for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalEntry {
-    /// Its number, counted from 1.
+    /// The entry's sequence number. Numbers start at 1.
     pub number: u64,
-    /// When (the group clock, milliseconds since 1970).
+    /// The time of the decision, in milliseconds since 1970 by the group clock.
     pub when: u64,
-    /// What it was about.
+    /// The category of the decision.
     pub kind: JournalKind,
-    /// Whether what was asked for was done.
+    /// Whether the request was carried out.
     pub granted: bool,
-    /// What was known.
+    /// The request, and the facts on which the decision was based.
     pub inputs: String,
-    /// What was decided, and why.
+    /// The decision and its reason.
     pub reason: String,
-    /// How often the same was decided in a row; `when` is the last time.
+    /// The number of consecutive identical decisions that this entry stands for. `when` is the time of the
+    /// last one.
     pub times: u64,
 }
 
-/// How replicas are placed, for all ranges alike.
+/// The placement rules, which apply to all ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Replicas of a range, in a cluster with as many nodes that may have one.
+    /// The number of replicas per range, provided that the cluster has enough eligible nodes.
     pub replicas: u8,
-    /// Labels by whose values replicas of a range are kept apart; the first one counts most.
+    /// The labels across whose values a range's replicas are spread, in order of priority.
     pub spread: Vec<String>,
-    /// Labels that a node must have to get replicas, with these values.
+    /// The labels and values that a node must have to receive replicas.
     pub require: BTreeMap<String, String>,
-    /// Nothing is moved only to balance. Lost replicas are replaced nevertheless.
+    /// Whether rebalancing is paused. Lost replicas are still replaced.
     pub is_paused: bool,
-    /// With no more ranges than this, none are merged by themselves. 0: nobody has counted yet how many the cluster began with.
+    /// The number of ranges at or below which no ranges are merged automatically. It is 0 until the scheduler
+    /// has recorded the cluster's initial number of ranges.
     pub ranges: u32,
 }
 
@@ -326,6 +346,7 @@ impl Default for Settings {
     }
 }
 
+// This text is stored in the journal, so it must not change.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plural = if self.replicas == 1 { "" } else { "s" };
@@ -352,6 +373,7 @@ pub fn is_declared_lost(state: NodeState, labels: &BTreeMap<String, String>) -> 
     is_out(state) && labels.contains_key(LOST_LABEL)
 }
 
+/// Returns `true` if a node in `state` is leaving the cluster or has left it.
 pub fn is_out(state: NodeState) -> bool {
     matches!(state, NodeState::Leaving | NodeState::Left)
 }

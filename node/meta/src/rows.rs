@@ -1,12 +1,22 @@
-//! The rows of the meta group: their keys, their byte form, and the ledger of counters. Which rows there should be is
-//! decided in `apply.rs` and `map.rs`.
+//! The storage layout of the meta group: row keys, row encoding, and the ledger of counters.
 //!
-//! First byte of a key: `0x00` the group's clock, as in every group; `0x20` the ledger; `0x21` nodes by id; `0x22` ranges by
-//! their **end**, so that a scan from a key on finds first the range that holds it; `0x23` what is known of every group
-//! ever reported; `0x24` operations under way; `0x25` operations that ended; `0x26` decisions by number; `0x27` the meta
-//! group's own descriptor; `0x28` nodes by the uuid of their file; `0x29` labels that operators gave to nodes;
-//! `0x2a` how replicas are placed; `0x2b` groups that were merged away; `0x2c` announced maintenance, by node.
-//! A row is a format byte and postcard.
+//! `apply.rs` and `map.rs` decide which rows to write. A row's value is a format byte followed by postcard
+//! data. The first byte of a key selects the table:
+//!
+//! * `0x00`: the group's clock, as in every group
+//! * `0x20`: the ledger
+//! * `0x21`: nodes, by ID
+//! * `0x22`: ranges, by their **end** key, so that a scan from a key first finds the range that holds it
+//! * `0x23`: the generation and row key of every group that was ever reported
+//! * `0x24`: operations in flight
+//! * `0x25`: finished operations
+//! * `0x26`: journal entries, by sequence number
+//! * `0x27`: the meta group's own descriptor
+//! * `0x28`: node IDs, by the UUID of the node's state file
+//! * `0x29`: labels that operators have set on nodes
+//! * `0x2a`: the placement rules
+//! * `0x2b`: groups that were merged away
+//! * `0x2c`: announced maintenance, by node
 
 use crate::answer::KnownRange;
 use crate::record::{NodeRecord, Settings};
@@ -18,10 +28,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-/// The only form of a row so far.
+/// The format byte of a row. Only one format exists.
 const ROW_FORMAT: u8 = 1;
 
-/// The kinds of rows.
+/// The meta group's tables. The discriminant is the first byte of each row key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Table {
     Ledger = 0x20,
@@ -39,35 +49,36 @@ pub(crate) enum Table {
     Maintenance,
 }
 
-/// The counters.
+/// The meta group's counters, which are stored together in one row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
-    /// The cluster was founded.
+    /// Whether the cluster has been founded.
     pub(crate) founded: bool,
-    /// The lowest id that was given to nobody.
+    /// The lowest ID that has not been allocated.
     pub(crate) next_id: u64,
-    /// Nodes.
+    /// The number of nodes, including those that have left.
     pub(crate) nodes: u64,
-    /// Ranges in the map.
+    /// The number of ranges in the map.
     pub(crate) ranges: u64,
-    /// The id of the newest operation.
+    /// The ID of the newest operation.
     pub(crate) operations: u64,
-    /// Operations under way.
+    /// The number of operations in flight.
     pub(crate) running: u64,
-    /// Operations that ended and are remembered.
+    /// The number of finished operations that are still stored.
     pub(crate) ended: u64,
-    /// The number of the newest decision.
+    /// The sequence number of the newest journal entry.
     pub(crate) journal: u64,
-    /// Grows with every change of a node or of the meta group's descriptor.
+    /// The version of the node list. It increases with every change of a node or of the meta group's
+    /// descriptor.
     pub(crate) fleet_version: u64,
-    /// Grows with every change of the map.
+    /// A counter that increases with every change of the range map.
     pub(crate) map_version: u64,
-    /// Grows when every leader should report all its ranges.
+    /// A counter that increases whenever all nodes should report the ranges that they lead again.
     pub(crate) resync: u64,
 }
 
 impl Ledger {
-    /// Asserts that this may come after `before`.
+    /// Asserts that no ID, version or sequence number has decreased since `before` (G1, G6).
     pub(crate) fn assert_follows(&self, before: &Ledger) {
         assert!(self.next_id >= before.next_id, "G1: {before:?} before {self:?}");
         let counts = |ledger: &Ledger| {
@@ -88,16 +99,16 @@ impl Ledger {
     }
 }
 
-/// What is known of a group, also while the map has no range of it.
+/// The record of a group, which is kept even while the map has no range for the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupRow {
-    /// The highest generation that was accepted.
+    /// The highest generation that was accepted for the group.
     pub(crate) generation: u64,
-    /// The key of its range's row; None: a newer range took its place.
+    /// The key of the range's row in the map, or `None` if a newer range has replaced it.
     pub(crate) row: Option<Vec<u8>>,
 }
 
-/// The key of the row with this number.
+/// Returns the key of row `number` in `table`.
 pub(crate) fn numbered(table: Table, number: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_u8(table as u8);
@@ -105,12 +116,12 @@ pub(crate) fn numbered(table: Table, number: u64) -> Bytes {
     key.freeze()
 }
 
-/// The key of a table's only row.
+/// Returns the key of a table's only row.
 pub(crate) fn single(table: Table) -> Bytes {
     Bytes::copy_from_slice(&[table as u8])
 }
 
-/// The key of the row that finds a node by its file.
+/// Returns the key of the row that maps a state file's UUID to its node ID.
 pub(crate) fn file(uuid: u128) -> Bytes {
     let mut key = BytesMut::with_capacity(17);
     key.put_u8(Table::Files as u8);
@@ -126,7 +137,7 @@ pub(crate) fn group(id: GroupId) -> Bytes {
     numbered(Table::Groups, id.0)
 }
 
-/// The key of the row of the range that ends here; None: at the end of the key space.
+/// Returns the row key of the range that ends at `end`. `None` means the end of the key space.
 pub(crate) fn range_ending_at(end: Option<&[u8]>) -> Bytes {
     let mut key = BytesMut::with_capacity(2 + end.map_or(0, <[u8]>::len));
     key.put_u8(Table::Ranges as u8);
@@ -135,13 +146,15 @@ pub(crate) fn range_ending_at(end: Option<&[u8]>) -> Bytes {
     key.freeze()
 }
 
-/// The row at this key. A row that cannot be read was written by a newer version or by no version at all; the store's
-/// checksums exclude damage.
+/// Reads and decodes the row at `key`.
+///
+/// Panics if the row cannot be decoded. The store's checksums rule out damage, so a newer version or another
+/// program must have written such a row.
 pub(crate) fn get<T: DeserializeOwned, S: State + ?Sized>(state: &S, key: &[u8]) -> Option<T> {
     state.get(key).map(|row| decode(&row))
 }
 
-/// Writes a row.
+/// Encodes `row` and writes it at `key`.
 pub(crate) fn put<T: Serialize, S: State + ?Sized>(state: &mut S, key: Bytes, row: &T) {
     let bytes = postcard::to_extend(row, vec![ROW_FORMAT]).expect("rows always encode");
     state.put(key, bytes.into());
@@ -156,20 +169,20 @@ fn decode<T: DeserializeOwned>(row: &[u8]) -> T {
     postcard::from_bytes(rest).expect("rows were written by this program and their checksums verified")
 }
 
-/// The ledger; all zero before the first command.
+/// Returns the ledger. All counters are zero before the first command.
 pub(crate) fn ledger<S: State + ?Sized>(state: &S) -> Ledger {
     get(state, &single(Table::Ledger)).unwrap_or_default()
 }
 
-/// How replicas are placed.
+/// Returns the placement rules.
 pub(crate) fn settings<S: State + ?Sized>(state: &S) -> Settings {
     get(state, &single(Table::Settings)).unwrap_or_default()
 }
 
-/// What operators said of a node. It counts more than what the node says itself.
+/// The labels that operators have set on a node. They override the labels that the node reports itself.
 pub(crate) type Labels = BTreeMap<String, String>;
 
-/// All nodes, with the labels that count.
+/// Returns all nodes, with the operators' labels applied on top of their own.
 pub(crate) fn nodes<S: State + ?Sized>(state: &S) -> Vec<NodeRecord> {
     let mut nodes: Vec<NodeRecord> = all(state, Table::Nodes);
     for NodeRecord { member, .. } in &mut nodes {
@@ -179,7 +192,7 @@ pub(crate) fn nodes<S: State + ?Sized>(state: &S) -> Vec<NodeRecord> {
     nodes
 }
 
-/// What the map has of a group; the meta group's own descriptor, too.
+/// Returns the map's entry for a group. For the meta group, returns the entry that is stored outside the map.
 pub(crate) fn known<S: State + ?Sized>(state: &S, id: GroupId) -> Option<KnownRange> {
     if id == GroupId::META {
         return get(state, &single(Table::Meta));
@@ -188,7 +201,7 @@ pub(crate) fn known<S: State + ?Sized>(state: &S, id: GroupId) -> Option<KnownRa
     get(state, &known.row?)
 }
 
-/// Visits the rows of a table in key order, from a bound on.
+/// Visits the rows of a table in key order, starting at `from`.
 pub(crate) fn scan<T: DeserializeOwned, S: State + ?Sized>(
     state: &S,
     table: Table,
@@ -201,7 +214,7 @@ pub(crate) fn scan<T: DeserializeOwned, S: State + ?Sized>(
     });
 }
 
-/// All rows of a table, in key order. Only for tables that a limit keeps small.
+/// Returns all rows of a table in key order. Use it only for tables that a limit keeps small.
 pub(crate) fn all<T: DeserializeOwned, S: State + ?Sized>(state: &S, table: Table) -> Vec<T> {
     let mut rows = Vec::new();
     scan(state, table, Bound::Included(&[table as u8]), |_, row| {
@@ -211,7 +224,7 @@ pub(crate) fn all<T: DeserializeOwned, S: State + ?Sized>(state: &S, table: Tabl
     rows
 }
 
-/// Visits the ranges that end behind `key`, in key order: first the one that holds it, if any does.
+/// Visits the ranges that end after `key`, in key order. The range that holds `key`, if any, comes first.
 pub(crate) fn ranges_behind<S: State + ?Sized>(
     state: &S,
     key: &[u8],

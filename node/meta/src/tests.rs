@@ -1,5 +1,5 @@
-//! The meta group's state machine as a whole: who may join, which ids are given, which reports the map takes; that
-//! replicas agree however entries are batched, and that no bytes make a decoder panic.
+//! Tests of the meta group's state machine: joining, ID allocation, range reports and operations. Property
+//! tests check that replicas agree however entries are batched, and that no input makes a decoder panic.
 
 use super::*;
 use crate::descriptor::RangeDescriptor;
@@ -92,7 +92,7 @@ fn map_of(rows: &Rows) -> Vec<KnownRange> {
     }
 }
 
-/// `group [start, end) generation`, in key order.
+/// Returns the range map in key order, with each range as `group [start, end) generation`.
 fn shown(rows: &Rows) -> Vec<String> {
     let show = |known: KnownRange| {
         let text = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
@@ -153,7 +153,7 @@ fn a_cluster_is_founded_once() {
     let found = summary(&rows);
     assert_eq!((found.nodes, found.ranges, found.next_id), (3, 2, 4));
     let Answer::NodeList(node_list) = node_list(&rows) else {
-        panic!("no fleet")
+        panic!("expected a node list")
     };
     let news = node_list.news.expect("nothing was known");
     assert_eq!(news.nodes[2].state, NodeState::Expected);
@@ -233,7 +233,7 @@ fn a_node_joins_with_one_file_for_ever() {
         Answer::Done
     );
     let Answer::NodeList(node_list) = ask(&rows, &Query::NodeList { known_version: 0 }) else {
-        panic!("no fleet")
+        panic!("expected a node list")
     };
     let record = &node_list.news.expect("news").nodes[3];
     assert_eq!(
@@ -402,7 +402,7 @@ fn the_meta_groups_own_descriptor_is_no_part_of_the_map() {
             known_version: before.fleet_version,
         },
     ) else {
-        panic!("no fleet")
+        panic!("expected a node list")
     };
     assert_eq!(node_list.news.and_then(|news| news.meta), Some(Described(grown)));
     assert_eq!(summary(&rows).map_version, before.map_version);
@@ -495,7 +495,11 @@ fn what_was_done_already_is_written_down_once() {
         step: "the right part is range 9".to_owned(),
     };
     assert_eq!(apply(&mut rows, 15, &split(1)), Answer::Begun(1));
-    assert_eq!(apply(&mut rows, 16, &split(1)), Answer::Begun(1), "told again");
+    assert_eq!(
+        apply(&mut rows, 16, &split(1)),
+        Answer::Begun(1),
+        "the command is repeated"
+    );
     assert_eq!(apply(&mut rows, 17, &split(2)), Answer::Begun(2));
     let Answer::Operations(all) = ask(&rows, &Query::Operations) else {
         panic!("no operations")
@@ -581,7 +585,7 @@ fn messages_survive_a_round_trip_and_no_part_of_one_is_taken_for_it() {
     );
 }
 
-/// A step of a cluster's history: a range splits, or its replicas change.
+/// One change in a cluster's history: a range splits, or its replicas change.
 #[derive(Clone, Debug)]
 enum Change {
     Split(prop::sample::Index, u8),
@@ -596,7 +600,7 @@ fn changes() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Every descriptor there ever was, and those of the end. Ids from 10 on.
+/// Plays `changes`, and returns all descriptors that ever existed and the final ones. New IDs start at 10.
 fn history(changes: &[Change]) -> (Vec<RangeDescriptor>, Vec<RangeDescriptor>) {
     let mut now = vec![range(2, "", Some("m"), 1), range(3, "m", None, 1)];
     let (mut all, mut id) = (now.clone(), 10);
@@ -633,7 +637,7 @@ fn history(changes: &[Change]) -> (Vec<RangeDescriptor>, Vec<RangeDescriptor>) {
     (all, now)
 }
 
-/// What holds after every command.
+/// Asserts the invariants that must hold after every command.
 fn check_rows(rows: &Rows) {
     let ranges = map_of(rows);
     for pair in ranges.windows(2) {
@@ -660,7 +664,7 @@ fn check_rows(rows: &Rows) {
     }
 }
 
-/// What was ever accepted of each group.
+/// Returns the highest accepted generation of each group, by row key.
 fn generations(rows: &Rows) -> BTreeMap<Bytes, u64> {
     let groups = rows.iter().filter(|(key, _)| key[0] == Table::Groups as u8);
     let read = |key: &Bytes| {

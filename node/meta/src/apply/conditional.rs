@@ -29,13 +29,13 @@ impl Condition {
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Applies the encoded `order` if `condition` holds. A failed condition changes no row, not even the
-    /// journal, because the sender retries.
+    /// Applies the encoded admin request `order` if `condition` holds. A failed condition changes no row, not
+    /// even the journal, because the sender retries.
     pub(super) fn run_if(&mut self, condition: &Condition, order: &[u8]) -> Outcome {
         let order = Command::decode(order).map_err(|_| Refused::Undecodable)?;
         if !order.is_order() || matches!(order, Command::Conditional { .. }) {
             return Err(Refused::Impossible(
-                "only a plain order can have a condition".to_owned(),
+                "a condition can only be attached to an unconditional admin request".to_owned(),
             ));
         }
         self.check_condition(condition).map_err(Refused::Changed)?;
@@ -50,14 +50,14 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(answer)
     }
 
-    /// Returns what has changed as the error, if anything has.
+    /// Checks `condition` against the current state. The error describes what has changed.
     fn check_condition(&self, condition: &Condition) -> Result<(), String> {
         let now = Condition::of_rows(self.state, condition.labels.clone());
         if now.nodes != condition.nodes {
             return Err("the state or the labels of a node have changed".to_owned());
         }
         if now.settings != condition.settings {
-            return Err("the rules of placement have changed".to_owned());
+            return Err("the placement rules have changed".to_owned());
         }
         if condition.idle_ranges.is_empty() && condition.majorities.is_none() {
             return Ok(());
@@ -65,7 +65,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let running: Vec<Operation> = rows::all(self.state, Table::Running);
         for &(id, generation) in &condition.idle_ranges {
             if let Some(other) = running.iter().find(|other| other.planned.involves(GroupId(id))) {
-                return Err(format!("operation {} has begun in range {id}", other.id));
+                return Err(format!("operation {} has started in range {id}", other.id));
             }
             if rows::known(self.state, GroupId(id)).is_none_or(|known| known.range.generation != generation) {
                 return Err(format!("range {id} has changed"));
@@ -78,7 +78,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Returns a range that depends on the node in a way that the check has not seen.
+    /// Returns a range that needs `majorities.node` for its majority with a replica set that the check did
+    /// not accept.
     fn newly_dependent(&self, majorities: &Majorities, running: &[Operation]) -> Option<GroupId> {
         let running: BTreeMap<GroupId, &Planned> =
             running.iter().map(|it| (it.planned.group, &it.planned)).collect();

@@ -1,8 +1,10 @@
-//! Announced maintenance: a drain with an end, during which the node's replicas are not replaced.
+//! Applies announced maintenance, which is a time-limited drain during which the node's replicas are not
+//! replaced.
 //!
-//! The announcement is a row of the meta group, so it survives restarts and changes of the leader. It is in
-//! force until the scheduler proposes `Command::EndMaintenance`, which takes effect only if the group's clock
-//! has reached the end. That clock can differ from every wall clock, so an end is only ever compared with it.
+//! The announcement is a row of the meta group, so it survives restarts and leader changes. It is in force
+//! until the scheduler proposes `Command::EndMaintenance`, which takes effect only if the group's clock has
+//! reached the end time. That clock can differ from every wall clock, so the end time is never compared with
+//! any other clock.
 
 use super::{Applier, Outcome, check_count};
 use crate::answer::{Answer, Refused};
@@ -18,7 +20,7 @@ use std::collections::BTreeMap;
 #[derive(Serialize, Deserialize)]
 struct Announcement {
     node: u64,
-    /// The end by the group's clock, in milliseconds since 1970.
+    /// The end of the maintenance, in milliseconds since 1970 by the group's clock.
     end: u64,
 }
 
@@ -45,6 +47,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if self.node(node)?.state == NodeState::Leaving {
             return Err(Refused::Unfit(format!("node {} is leaving", node.0)));
         }
+        // Both reasons are stored in the journal, so they must not change.
         self.set_node(node, NodeState::Draining, "ordered by an operator".to_owned())?;
         let end = self.clock().saturating_add(milliseconds);
         let row = rows::numbered(Table::Maintenance, node.0);
@@ -58,6 +61,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn end_maintenance(&mut self, node: NodeId) -> Outcome {
         let end = announced(self.state).remove(&node.0);
         if end.is_some_and(|end| end <= self.clock()) {
+            // The reason is stored in the journal, so it must not change.
             let reason = "the announced maintenance is over".to_owned();
             self.set_node(node, NodeState::Joined, reason)?;
             self.drop_stale_maintenance(node);

@@ -1,4 +1,5 @@
-//! What operators say of nodes and rules, and operations that move replicas.
+//! Tests of admin requests for nodes and placement rules, and of operations that move replicas or merge
+//! ranges.
 
 use super::*;
 
@@ -26,7 +27,7 @@ fn refusal(answer: Answer) -> String {
     }
 }
 
-/// Three nodes that have joined, with two ranges on all of them.
+/// Returns the rows of a cluster with three joined nodes and two ranges, each with a replica on every node.
 fn joined() -> Rows {
     let mut rows = founded();
     for node in 1..=3 {
@@ -79,7 +80,7 @@ fn a_node_is_drained_and_comes_back_and_one_that_never_came_can_leave() {
     assert_eq!(
         state_of(&rows, 2),
         NodeState::Leaving,
-        "it came, and is to leave nevertheless"
+        "joining does not cancel a decommission"
     );
     assert_eq!(apply(&mut rows, 22, &set(2, NodeState::Joined)), Answer::Done);
     assert_eq!(apply(&mut rows, 23, &set(2, NodeState::Draining)), Answer::Done);
@@ -91,7 +92,7 @@ fn a_node_is_drained_and_comes_back_and_one_that_never_came_can_leave() {
     );
     assert_eq!(apply(&mut rows, 25, &set(1, NodeState::Leaving)), Answer::Done);
     assert_eq!(apply(&mut rows, 26, &set(1, NodeState::Joined)), Answer::Done);
-    assert_eq!(state_of(&rows, 1), NodeState::Expected, "it never came");
+    assert_eq!(state_of(&rows, 1), NodeState::Expected, "the node never joined");
 }
 
 #[test]
@@ -99,7 +100,7 @@ fn an_operators_labels_count_more_than_the_nodes_own() {
     let mut rows = joined();
     let zone_of = |rows: &Rows, node: usize| {
         let Answer::NodeList(node_list) = ask(rows, &Query::NodeList { known_version: 0 }) else {
-            panic!("no fleet")
+            panic!("expected a node list")
         };
         let labels = &node_list.news.expect("all news").nodes[node - 1].member.labels;
         (node_list.version, labels["zone"].clone())
@@ -111,12 +112,16 @@ fn an_operators_labels_count_more_than_the_nodes_own() {
     let (before, _) = zone_of(&rows, 2);
     assert_eq!(apply(&mut rows, 30, &label(Some("b"))), Answer::Done);
     let (after, zone) = zone_of(&rows, 2);
-    assert_eq!((after > before, &zone[..]), (true, "b"), "everybody hears of it");
+    assert_eq!(
+        (after > before, &zone[..]),
+        (true, "b"),
+        "the node list's version increases"
+    );
     assert_eq!(apply(&mut rows, 31, &join(2, 2)), Answer::Done);
     assert_eq!(
         zone_of(&rows, 2).1,
         "b",
-        "the node says something else, and does not count"
+        "the operator's label overrides the node's own"
     );
     assert_eq!(apply(&mut rows, 32, &label(None)), Answer::Done);
     assert_eq!(zone_of(&rows, 2).1, "a");
@@ -244,7 +249,11 @@ fn only_neighbours_merge_and_what_is_merged_never_comes_back() {
     let Answer::Placement(placement) = ask(&rows, &Query::Placement) else {
         panic!("no placement")
     };
-    assert_eq!(placement.running, [], "nobody may be left to end the operation");
+    assert_eq!(
+        placement.running,
+        [],
+        "the merge finishes the operation, which may have no leader left"
+    );
     apply(&mut rows, 32, &report(1, vec![range(2, "", None, 2)]));
     let Answer::Reported { refused, .. } = apply(&mut rows, 33, &report(1, vec![range(3, "m", None, 900)]))
     else {
