@@ -1,4 +1,7 @@
-//! Asks the meta group: async functions over `Service`, which forwards, resends and knows deadlines. Whether and when to ask is its callers' business.
+//! A typed, asynchronous client for the meta group.
+//!
+//! It sends commands and queries through `Service`, which forwards them to the leader, retries them and
+//! enforces their deadlines. Callers decide whether and when to send a request.
 
 mod due;
 pub mod ids;
@@ -22,7 +25,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Speaks with the meta group. Cheap to clone.
+/// A client for the meta group. Cheap to clone.
 #[derive(Clone)]
 pub struct MetaClient {
     service: Arc<dyn Service>,
@@ -30,22 +33,22 @@ pub struct MetaClient {
 }
 
 impl MetaClient {
-    /// A client whose requests take no longer than this.
+    /// Creates a client whose requests each time out after `timeout`.
     pub fn new(service: Arc<dyn Service>, timeout: Duration) -> MetaClient {
         MetaClient { service, timeout }
     }
 
-    /// Joins, or joins again with the same file.
+    /// Joins the cluster, or rejoins it with the same state file.
     pub async fn join(&self, file: u128, member: Member) -> Result<(), Failed> {
         self.done(&Command::Join { file, member }).await
     }
 
-    /// Presents a node that has joined anew.
+    /// Updates the addresses, labels and version of a node that has joined.
     pub async fn update(&self, member: Member) -> Result<(), Failed> {
         self.done(&Command::Update(member)).await
     }
 
-    /// Ids that nobody was given before. What is lost on the way is lost for ever.
+    /// Allocates `count` unused IDs to `node`. If the response is lost, those IDs are never used.
     pub async fn grant(&self, node: NodeId, count: u64) -> Result<Range<u64>, Failed> {
         match self.write(&Command::Grant { node, count }).await? {
             Answer::Block { first, end } => Ok(first..end),
@@ -53,7 +56,7 @@ impl MetaClient {
         }
     }
 
-    /// Reports ranges that this node leads; the ids of those that meta knows better.
+    /// Reports ranges that this node leads. Returns the IDs of those that were rejected as stale or invalid.
     pub async fn report(&self, node: NodeId, ranges: Vec<Reported>) -> Result<Vec<GroupId>, Failed> {
         match self.write(&Command::Report { node, ranges }).await? {
             Answer::Reported { refused, .. } => Ok(refused.into_iter().map(GroupId).collect()),
@@ -61,7 +64,7 @@ impl MetaClient {
         }
     }
 
-    /// The nodes and the meta group's own replicas; without them if this version is the newest.
+    /// Returns the nodes and the meta group's descriptor. Both are omitted if `known_version` is current.
     pub async fn node_list(&self, known_version: u64) -> Result<NodeList, Failed> {
         match self.read(&Query::NodeList { known_version }).await? {
             Answer::NodeList(node_list) => Ok(node_list),
@@ -69,7 +72,7 @@ impl MetaClient {
         }
     }
 
-    /// A page of the map: ranges that end behind `from`, and where to go on.
+    /// Returns a page of the ranges that end after `from`, and the key at which the next page starts.
     pub async fn ranges(
         &self,
         from: &[u8],
@@ -82,8 +85,8 @@ impl MetaClient {
         }
     }
 
-    /// Reads the map page by page as long as something is missing. Ranges that have no replica on a node are known to the meta
-    /// group alone, until somebody asks for their keys.
+    /// Passes the range map to `learn`, page by page, while `is_missing` returns `true`. Without this, a node
+    /// would learn of ranges that have no local replica only when a client requests their keys.
     pub async fn read_map(
         &self,
         is_missing: impl Fn() -> bool,
@@ -99,7 +102,7 @@ impl MetaClient {
         Ok(())
     }
 
-    /// The whole map, as of several moments if it is long.
+    /// Returns the whole range map. A map of several pages is not a consistent snapshot.
     pub async fn map(&self) -> Result<Vec<KnownRange>, Failed> {
         let (mut map, mut from) = (Vec::new(), Some(Vec::new()));
         while let Some(start) = from {
@@ -110,7 +113,7 @@ impl MetaClient {
         Ok(map)
     }
 
-    /// Gets ids for this node if it is short of them.
+    /// Refills this node's ID pool if it is running low.
     pub async fn replenish(&self, node: NodeId, ids: &Ids) -> Result<(), Failed> {
         if let Some(count) = ids.shortage() {
             ids.refill(self.grant(node, count).await?);
@@ -118,17 +121,17 @@ impl MetaClient {
         Ok(())
     }
 
-    /// Founds the cluster; nothing happens if that was done.
+    /// Founds the cluster. Does nothing if it is already founded.
     pub async fn bootstrap(&self, command: &Command) -> Result<(), Failed> {
         self.done(command).await
     }
 
-    /// Asks every leader to report all its ranges.
+    /// Asks every node to report all ranges that it leads.
     pub async fn resync(&self) -> Result<(), Failed> {
         self.done(&Command::Resync).await
     }
 
-    /// Begins an operation; its id.
+    /// Starts an operation and returns its ID.
     pub async fn begin(&self, planned: Planned) -> Result<u64, Failed> {
         match self.write(&Command::Begin(planned)).await? {
             Answer::Begun(id) => Ok(id),
@@ -136,17 +139,17 @@ impl MetaClient {
         }
     }
 
-    /// Says what an operation does now.
+    /// Updates the description of an operation's current step.
     pub async fn progress(&self, id: u64, step: String) -> Result<(), Failed> {
         self.done(&Command::Progress { id, step }).await
     }
 
-    /// Ends an operation.
+    /// Finishes an operation with the given result and reason.
     pub async fn end(&self, id: u64, ending: Ending, reason: String) -> Result<(), Failed> {
         self.done(&Command::End { id, ending, reason }).await
     }
 
-    /// Writes down what was done already; its id as an operation.
+    /// Records a completed action as a finished operation, and returns the operation's ID.
     pub async fn record(&self, planned: Planned, step: String) -> Result<u64, Failed> {
         match self.write(&Command::Record { planned, step }).await? {
             Answer::Begun(id) => Ok(id),
@@ -154,7 +157,7 @@ impl MetaClient {
         }
     }
 
-    /// Operations under way and the last ones that ended.
+    /// Returns the operations in flight and the most recently finished ones.
     pub async fn operations(&self) -> Result<Vec<Operation>, Failed> {
         match self.read(&Query::Operations).await? {
             Answer::Operations(operations) => Ok(operations),
@@ -162,7 +165,8 @@ impl MetaClient {
         }
     }
 
-    /// Decisions before this number (0: from the newest on), newest first.
+    /// Returns the journal entries with sequence numbers below `before`, newest first. 0 starts at the newest
+    /// entry.
     pub async fn journal(&self, before: u64, limit: u32) -> Result<Vec<JournalEntry>, Failed> {
         match self.read(&Query::Journal { before, limit }).await? {
             Answer::Journal(entries) => Ok(entries),
@@ -170,7 +174,7 @@ impl MetaClient {
         }
     }
 
-    /// The whole at a glance, with so many of the newest decisions.
+    /// Returns an overview of the meta group's state, with up to `journal` recent journal entries.
     pub async fn overview(&self, journal: u32) -> Result<Overview, Failed> {
         match self.read(&Query::Overview { journal }).await? {
             Answer::Overview(overview) => Ok(*overview),
@@ -185,7 +189,7 @@ impl MetaClient {
         }
     }
 
-    /// What moves now, and how replicas are placed.
+    /// Returns the running operations and the placement rules.
     pub async fn placement(&self) -> Result<Placement, Failed> {
         match self.read(&Query::Placement).await? {
             Answer::Placement(placement) => Ok(placement),
@@ -217,7 +221,7 @@ impl MetaClient {
         self.service.allows(FENCING_LEVEL)
     }
 
-    /// Which of these groups are over, each with the one that has its keys since.
+    /// Returns those of `groups` that were merged away, each paired with the range that absorbed it.
     pub async fn merged(&self, groups: Vec<GroupId>) -> Result<Vec<(GroupId, GroupId)>, Failed> {
         let groups = groups.into_iter().map(|group| group.0).collect();
         match self.read(&Query::Merged { groups }).await? {
@@ -231,12 +235,13 @@ impl MetaClient {
         }
     }
 
-    /// A group is over: its neighbour has absorbed it.
+    /// Records that `group` was merged into its neighbour `into`.
     pub async fn end_group(&self, group: GroupId, into: GroupId) -> Result<(), Failed> {
         self.done(&Command::Merged { group, into }).await
     }
 
-    /// Passes on what an operator wants, in whatever words his version has for it.
+    /// Proposes `command`, usually an operator's admin request, and returns the answer without interpreting
+    /// it.
     pub async fn order(&self, command: &Command) -> Result<Answer, Failed> {
         self.write(command).await
     }

@@ -1,5 +1,8 @@
-//! What this node does for the ranges that it leads: gives them the replicas that they lack, splits them, compares their replicas, and
-//! tells the meta group of them.
+//! The background tasks that maintain this node's ranges.
+//!
+//! For the ranges that it leads, a node adds and moves replicas, splits, merges and audits the ranges, and
+//! reports them to the meta group. Other tasks transfer leadership away from an unhealthy node, and truncate
+//! logs when disk space is short.
 
 pub(crate) mod audit;
 mod backlog;

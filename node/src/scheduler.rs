@@ -19,13 +19,14 @@ use std::time::{Duration, Instant};
 
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::balance::scheduler";
-/// How often to plan.
+/// The interval between two planning rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A new leader of the meta group has measured for so long before it balances ranges that are in use.
+/// The time for which a new leader of the meta group measures load before it rebalances ranges that receive
+/// requests.
 const MEASURING: Duration = Duration::from_secs(10);
 
-/// Plans while this node leads the meta group.
+/// The task that plans placement while this node leads the meta group.
 pub(crate) struct Scheduler {
     pub(crate) client: MetaClient,
     pub(crate) gatherer: Arc<Gatherer>,
@@ -33,7 +34,7 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Runs until it is dropped.
+    /// Plans placement once per interval, until the future is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = every(INTERVAL);
         let (mut begun, mut told) = (PlannerMemory::default(), String::new());
@@ -43,7 +44,7 @@ impl Scheduler {
         };
         loop {
             interval.tick().await;
-            // Also while another node leads: what was moved from here counts there.
+            // Publish the recent moves even while another node leads, because its planner counts them too.
             begun.forget_old(Instant::now());
             self.gatherer.usage.notes.moved(begun.counts());
             if self.view.leads(GroupId::META).is_none() {
@@ -64,18 +65,18 @@ impl Scheduler {
                         told.clone_from(&cluster_state.hold);
                         match &told[..] {
                             "" => {
-                                tracing::info!(target: LOG_TARGET, "replicas are moved again where that is needed")
+                                tracing::info!(target: LOG_TARGET, "replica moves are no longer on hold")
                             }
-                            why => tracing::info!(target: LOG_TARGET, why, "no replicas are moved"),
+                            why => tracing::info!(target: LOG_TARGET, why, "replica moves are on hold"),
                         }
                     }
                     let now = (Instant::now(), wall_clock());
                     if let Err(why) = planner.go_on(cluster_state, &mut begun, now).await {
-                        tracing::debug!(target: LOG_TARGET, %why, "replicas are moved later");
+                        tracing::debug!(target: LOG_TARGET, %why, "cannot carry out the placement plan; will retry");
                     }
                 }
                 Err(why) => {
-                    tracing::debug!(target: LOG_TARGET, %why, "where replicas belong is decided later")
+                    tracing::debug!(target: LOG_TARGET, %why, "cannot collect the cluster state for placement; will retry")
                 }
             }
         }

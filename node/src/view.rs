@@ -1,18 +1,22 @@
-//! What this node knows of every range: bounds, members, worker, leader. Everybody else asks here.
+//! This node's view of all ranges: their bounds, members, workers and leaders. All other modules look them up
+//! here.
 //!
-//! **The route table** (`view/routes.rs`) has all ranges that were heard of, by key, and for each the node that requests go to. Every
-//! request reads it, without a lock.
+//! **The route table** (`view/routes.rs`) holds all known ranges by key, each with the node to which its
+//! requests go. Every request reads it without a lock.
 //!
-//! **The map** has the ranges with a replica here, by group: what was last applied, and what the workers said after their turns. Readers
-//! do not wait for listeners. Whoever changes keys or leaders holds the listeners' lock: no two groups take the same keys, and every
-//! change is heard in order. What a replica here learns goes to the route table at once; there an answer or a refusal may overrule who
-//! leads, until the replica knows, too.
+//! **The local map** holds the ranges that have a replica on this node, by group. It stores the last applied
+//! descriptor, and the leadership that the workers report after their turns. Readers do not wait for
+//! listeners. Changes of keys or leaders hold the listeners' lock, so no two groups take the same keys and
+//! listeners see all changes in order. A local replica's updates go to the route table at once. A response or
+//! a refusal may then override the leader in the table, until the replica learns of the change too.
 //!
-//! **One worker of a node has a group's replica at most.** A child of a split can come to a node in two ways. The parent's log makes it,
-//! on the parent's worker. Or its other members, which have split already, ask for it before: then the parent's replica here is new,
-//! has no state yet, and may live on another worker. Neither worker knows how the other one's replica voted, so two of them could vote
-//! twice. The first one has it: a split whose child lives on another worker leaves it alone, and its state comes as a snapshot.
-//! multiraft's `Homes` cannot decide this: it names a worker for every group, be it here or not, and hears of a birth after the turn.
+//! **At most one worker of a node hosts a group's replica.** The child of a split can reach a node in two
+//! ways. Applying the parent's log creates it on the parent's worker. Alternatively, members that have
+//! already split contact the child first. That creates a replica without state, possibly on another worker.
+//! Neither worker would know how the other's replica voted, so the node could vote twice. The first worker
+//! therefore wins. If the child already lives on another worker, the split leaves it alone, and its state
+//! arrives as a snapshot. multiraft's `Homes` cannot decide this, because it names a worker for every group,
+//! local or not, and learns of a new replica only after the turn.
 
 mod routes;
 pub(crate) mod space_rejections;
@@ -31,11 +35,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Hears of a range that changed, and who leads it as far as its replica here knows. Called on a worker's thread: it must not block, and
-/// may only look here.
+/// A callback that receives a changed range, and its leader according to the local replica. It runs on a
+/// worker's thread, so it must not block, and may read the view but not change it.
 type Listener = Box<dyn Fn(GroupId, Option<NodeId>) + Send + Sync>;
 
-/// Cheap to clone: all clones are one view.
+/// A handle to this node's view of all ranges. Cheap to clone, and all clones share the same state.
 #[derive(Clone, Default)]
 pub struct View {
     shared: Arc<Shared>,
@@ -43,23 +47,23 @@ pub struct View {
 
 #[derive(Default)]
 struct Shared {
-    /// All ranges that were heard of.
+    /// The route table of all known ranges.
     routes: ArcSwap<Routes>,
-    /// Those with a replica here, or with one that is about to be made.
+    /// The ranges that have a local replica, or are about to get one.
     here: DashMap<GroupId, Known>,
     listeners: Mutex<Vec<Listener>>,
     leader_changes: AtomicU64,
-    /// Somebody looked for a key where no range is any more.
+    /// Set when a request was routed to a range that no longer exists.
     missed: AtomicBool,
 }
 
-/// What a replica here knows of its range.
+/// The state of a range according to its local replica.
 #[derive(Default)]
 struct Known {
-    /// As last applied. None: the replica has no state yet.
+    /// The last applied descriptor, or `None` if the replica has no state yet.
     range: Option<RangeDescriptor>,
-    /// What a snapshot that is being installed will make of it. What the group has until then is still its own: whoever takes it
-    /// sooner would have keys in common with it.
+    /// The descriptor of a snapshot that is being installed. The group also keeps its old keys until the
+    /// installation completes, because another group that took them earlier would overlap it.
     claimed: Option<RangeDescriptor>,
     worker: Option<usize>,
     /// Whether `worker` was set only by a split, whose child has not been opened yet.
@@ -73,25 +77,27 @@ struct Known {
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
-    /// It has no keys yet.
+    /// The replica has not been opened yet, and holds no keys.
     #[default]
     Coming,
     Here,
-    /// Barred or removed: it has keys until its state is gone, and will not say who leads.
+    /// The replica was quarantined or removed. It holds its keys until its state is deleted, but reports no
+    /// leader.
     Ended,
 }
 
-/// Who leads a range, as its replica here knows it.
+/// A range's leader, according to the local replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Led {
-    /// The leader's node.
+    /// The leader's node, if it is known.
     pub(crate) by: Option<NodeId>,
-    /// Whether that is this node.
+    /// Whether this node is the leader.
     pub(crate) here: bool,
 }
 
 impl Known {
-    /// None also if the leading replica is known before its home is.
+    /// Returns the leader's node. Also returns `None` if the leading replica is not in the local descriptor
+    /// yet.
     fn leader(&self) -> Option<NodeId> {
         let replica = self.leadership?.leader?;
         self.range.as_ref()?.replicas.get(&replica).copied()
@@ -109,9 +115,11 @@ impl Known {
         })
     }
 
-    /// Has a key of this range, or is about to. A range keeps its first key for life. So if it is frozen and a newer one has that key, it
-    /// was merged away, into that one or into one that went the same way, and has nothing any more. Its replica stays until that is known
-    /// everywhere, which may need the newer one here.
+    /// Returns `true` if this group holds or has claimed a key of `range`.
+    ///
+    /// A range's start key never changes. So if a newer range holds a frozen range's start key, the frozen
+    /// range was merged into it, directly or through further merges, and holds no keys. The frozen replica
+    /// remains until the merge is known everywhere, which may require the newer range's replica on this node.
     fn overlaps(&self, range: &RangeDescriptor) -> bool {
         let is_over = |held: &&RangeDescriptor| {
             self.frozen.is_some() && held.generation < range.generation && range.start < held.start
@@ -123,12 +131,13 @@ impl Known {
 }
 
 impl View {
-    /// The route table as it is now.
+    /// Returns a snapshot of the current route table.
     pub fn routes(&self) -> Guard<Arc<Routes>> {
         self.shared.routes.load()
     }
 
-    /// Somebody who knows says that these ranges exist, or existed: a replica here, the meta group, another node.
+    /// Adds descriptors from a local replica, the meta group or another node to the route table. Stale ones
+    /// are ignored.
     pub fn learn(&self, ranges: &[RangeDescriptor]) {
         if self.routes().learned(ranges).is_some() {
             self.shared.routes.rcu(|now| {
@@ -138,13 +147,14 @@ impl View {
         }
     }
 
-    /// A replica of this range will be opened in the first turns of its worker.
+    /// Registers a stored replica that its worker will open in its first turns.
     pub(crate) fn expect(&self, range: &RangeDescriptor) {
         let mut known = self.shared.here.entry(range.group).or_default();
         known.range = Some(range.clone());
     }
 
-    /// A replica of this range begins to exist here, or has applied a change of its descriptor.
+    /// Records that a local replica of `range` was opened or created, or has applied a change of its
+    /// descriptor.
     pub fn note(&self, range: &RangeDescriptor) {
         self.learn(std::slice::from_ref(range));
         if self.routes().has_other_members(range) {
@@ -158,13 +168,14 @@ impl View {
         });
     }
 
-    /// No replica of this group lives here any more, or none comes to live here.
+    /// Forgets the group's local replica, because it was deleted or will not be created after all.
     pub fn gone(&self, group: GroupId) {
         let _changing = self.listeners();
         self.shared.here.remove(&group);
     }
 
-    /// The group's replica is to live on this worker, with a state or without. False: it lives on another one.
+    /// Assigns the group's replica, with or without state, to `worker`. Returns `false` if another worker
+    /// already has it.
     pub fn settle(&self, group: GroupId, worker: usize) -> bool {
         let mut known = self.shared.here.entry(group).or_default();
         *known.worker.get_or_insert(worker) == worker
@@ -184,15 +195,15 @@ impl View {
         self.shared.here.remove_if(&child, |_, known| known.is_tentative);
     }
 
-    /// Whether no other group of this node has a key of this range. A replica that has not applied a split yet has keys of its
-    /// children.
+    /// Returns `true` if no other local group holds a key of `range`. A replica that has not applied a split
+    /// yet still holds the keys of its children.
     pub fn fits(&self, range: &RangeDescriptor) -> bool {
         let _changing = self.listeners();
         self.is_free(range)
     }
 
-    /// If it fits, its keys are this group's from now on, although no replica has them yet: another worker may be about to
-    /// take the same ones.
+    /// Reserves the keys of `range` for its group if they are free, and returns whether they were. The
+    /// reservation keeps another worker from taking the same keys before the replica has them.
     pub fn claim(&self, range: &RangeDescriptor) -> bool {
         let _changing = self.listeners();
         let fits = self.is_free(range);
@@ -203,20 +214,20 @@ impl View {
         fits
     }
 
-    /// The descriptor as last applied here.
+    /// Returns the descriptor that the group's local replica last applied.
     pub fn of(&self, group: GroupId) -> Option<RangeDescriptor> {
         self.shared.here.get(&group)?.range.clone()
     }
 
-    /// Tells `listener` what is known now, and every change from now on.
+    /// Registers `listener`. It is called at once for every local range, and then for every change.
     pub fn tell(&self, listener: impl Fn(GroupId, Option<NodeId>) + Send + Sync + 'static) {
-        let mut listeners = self.listeners(); // no change may come between what is and what will be told
+        let mut listeners = self.listeners(); // locked first, so that the listener misses no change
         let known = self.collect(|known| known.range.is_some().then(|| known.leader()));
         known.iter().for_each(|(group, leader)| listener(*group, *leader));
         listeners.push(Box::new(listener));
     }
 
-    /// What a worker's replicas heard in a turn of who leads them.
+    /// Records the leadership changes and the stopped replicas of a worker's turn.
     pub fn note_leaders(&self, turn: &Turn) {
         for (group, leadership) in &turn.leadership {
             self.change(*group, |known| known.leadership = Some(*leadership));
@@ -224,14 +235,16 @@ impl View {
         turn.gone.iter().for_each(|group| self.end(*group));
     }
 
-    /// The replica here was barred or removed: nobody will say who leads the group.
+    /// Records that the local replica was quarantined or removed, and so no longer reports the group's
+    /// leader.
     pub(crate) fn end(&self, group: GroupId) {
         if let Some(mut known) = self.shared.here.get_mut(&group) {
             (known.leadership, known.phase) = (None, Phase::Ended);
         }
     }
 
-    /// Who leads a range: its replica here knows, or else whoever answered last.
+    /// Returns the range's leader according to the local replica, or according to the route table if there is
+    /// none.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         match self.shared.here.get(&group).and_then(|known| known.led()) {
             Some(led) => led.by,
@@ -249,24 +262,27 @@ impl View {
         }
     }
 
-    /// The neighbour that is about to have the range's keys, if its replica here is frozen.
+    /// Returns the neighbour into which the range is being merged, if its local replica is frozen.
     pub fn frozen(&self, group: GroupId) -> Option<GroupId> {
         self.shared.here.get(&group)?.frozen.map(|(into, _)| into)
     }
 
-    /// A key was looked for in a range that is nowhere: only the meta group's map says who has it.
+    /// Records that a request was routed to a range that no longer exists. Only the meta group's map can then
+    /// locate the key.
     pub(crate) fn miss(&self) {
         self.shared.missed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether what is known of the ranges is too old to find a key, or has another number of them than this.
+    /// Returns `true` if a request has missed its range since the last call, or if the number of known ranges
+    /// differs from `ranges`.
     pub fn is_outdated(&self, ranges: u64) -> bool {
         let is_missed = self.shared.missed.swap(false, Ordering::Relaxed);
         is_missed || ranges != self.routes().descriptors().count() as u64
     }
 
-    /// Groups with a replica here that is frozen, knows no leader, or has no key that is not another's by now: they may have been merged
-    /// away. A learner takes a leader that is gone for its own.
+    /// Returns the local groups that may have been merged away. Their replica is frozen, knows no leader, or
+    /// has lost all its keys to other ranges. The last test is needed because a learner does not notice that
+    /// its leader is gone.
     pub fn doubtful(&self) -> Vec<GroupId> {
         let routes = self.routes();
         let is_doubtful = |known: &Known| {
@@ -280,30 +296,30 @@ impl View {
         self.collect(is_doubtful).into_keys().collect()
     }
 
-    /// Who leads each group that has a replica here.
+    /// Returns the leader of each group that has a local replica.
     pub(crate) fn led(&self) -> BTreeMap<GroupId, Led> {
         self.collect(Known::led)
     }
 
-    /// The term in which this node leads the group, if it does.
+    /// Returns the term in which this node leads the group, or `None` if it does not.
     pub fn leads(&self, group: GroupId) -> Option<Term> {
         let leadership = self.shared.here.get(&group)?.leadership?;
         leadership.is_self.then_some(leadership.term)
     }
 
-    /// Whether a replica here knows that another node leads the group.
+    /// Returns `true` if a local replica knows that another node leads the group.
     pub(crate) fn is_led_elsewhere(&self, group: GroupId) -> bool {
         let leadership = self.shared.here.get(&group).and_then(|known| known.leadership);
         leadership.is_some_and(|leadership| leadership.leader.is_some() && !leadership.is_self)
     }
 
-    /// Groups that this node leads.
+    /// Returns the groups that this node leads.
     pub fn led_here(&self) -> Vec<GroupId> {
         let led = self.collect(|known| known.is_led_here().then_some(()));
         led.into_keys().collect()
     }
 
-    /// Groups that this node leads and of which one of the `live` nodes has a replica, too.
+    /// Returns the groups that this node leads and that have a replica on one of the `live` nodes.
     pub(crate) fn led_here_with(&self, live: &BTreeSet<NodeId>) -> BTreeSet<GroupId> {
         let led = self.collect(|known| {
             let mut homes = known.range.as_ref()?.replicas.values();
@@ -312,14 +328,14 @@ impl View {
         led.into_keys().collect()
     }
 
-    /// How many groups know a leader, and how many there are.
+    /// Returns the number of local groups with a known leader, and the total number of local groups.
     pub(crate) fn known_leaders(&self) -> (usize, usize) {
         let led = self.led();
         let known = led.values().filter(|led| led.by.is_some()).count();
         (known, led.len())
     }
 
-    /// How often a group got another leader.
+    /// Returns the number of leader changes that local replicas have seen.
     pub(crate) fn leader_changes(&self) -> u64 {
         self.shared.leader_changes.load(Ordering::Relaxed)
     }
@@ -330,25 +346,26 @@ impl View {
         let before = known.leader();
         change(&mut known);
         let (has_range, leader) = (known.range.is_some(), known.leader());
-        drop(known); // listeners may look
+        drop(known); // listeners may read this entry
         if leader.is_some() && leader != before {
-            tracing::debug!(%group, leader = leader.map(|node| node.0), "a group has a leader");
+            tracing::debug!(%group, leader = leader.map(|node| node.0), "a group has a new leader");
             self.shared.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         if has_range {
-            // It knows before any answer or refusal: otherwise requests would go to a node that was cut off until its link is lost.
+            // The local replica learns of a new leader before any response or refusal shows it. Without this
+            // update, requests would go to an isolated node until its link is lost.
             self.routes().learn_leader(group, leader);
             listeners.iter().for_each(|listener| listener(group, leader));
         }
     }
 
-    /// No other group has a key of this range, or is about to.
+    /// Returns `true` if no other group holds or has claimed a key of `range`.
     fn is_free(&self, range: &RangeDescriptor) -> bool {
         let mut all = self.shared.here.iter();
         !all.any(|other| *other.key() != range.group && other.overlaps(range))
     }
 
-    /// In the order of groups.
+    /// Applies `look` to every local group, and returns the results that are `Some`, ordered by group.
     fn collect<T>(&self, look: impl Fn(&Known) -> Option<T>) -> BTreeMap<GroupId, T> {
         let all = self.shared.here.iter();
         all.filter_map(|known| Some((*known.key(), look(&known)?)))

@@ -1,5 +1,6 @@
-//! Which groups' ranges a node has to report to the meta group. What could not be reported stays due: the map may be late, but
-//! not for ever.
+//! A set of groups that need attention, such as ranges that this node must report to the meta group.
+//!
+//! A range that could not be reported stays in the set, so the range map may lag but eventually catches up.
 
 use super::MetaClient;
 use crate::meta::Failed;
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Groups whose descriptor or leader has changed.
+/// The groups whose descriptor or leader has changed and that have not been processed yet.
 #[derive(Default)]
 pub struct Due {
     groups: Mutex<BTreeSet<GroupId>>,
@@ -18,29 +19,32 @@ pub struct Due {
 }
 
 impl Due {
-    /// Cheap, and from any thread.
+    /// Marks `group` as due and wakes the task that processes the set. Cheap, and callable from any thread.
     pub fn note(&self, group: GroupId) {
         self.groups().insert(group);
         self.wake.notify_one();
     }
 
-    /// Returns when something was noted since the last time.
+    /// Waits until a group has been marked as due since the previous call.
     pub async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// Some group, which is not due any more.
+    /// Removes one group from the set and returns it.
     pub fn take_one(&self) -> Option<GroupId> {
         self.groups().pop_first()
     }
 
-    /// Nothing changed since it was reported.
+    /// Returns `true` if no group is due.
     pub fn is_empty(&self) -> bool {
         self.groups().is_empty()
     }
 
-    /// Reports what is due, as far as `describe` knows of it; the others' leaders do the same. What the meta group knows better,
-    /// somebody else has reported. On an error, what it has not taken is due again.
+    /// Reports the due groups for which `describe` returns a descriptor. The leaders of the other groups
+    /// report those.
+    ///
+    /// A stale descriptor is not retried, because another node has reported a newer one. After an error, the
+    /// groups that were not reported are due again.
     pub async fn report(
         &self,
         client: &MetaClient,

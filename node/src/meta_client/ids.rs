@@ -1,18 +1,19 @@
-//! Ids that the meta group gave to this node and that nobody has used yet. They are kept in memory only. A restart forgets the
-//! rest of its block and asks for another one: that costs numbers, of which there are 2^64, and a copied or rolled-back disk
-//! cannot use one twice. The price: a node that restarts while the meta group has no quorum cannot split ranges until there is
-//! one.
+//! The pool of unused group and replica IDs that the meta group has allocated to this node.
+//!
+//! The pool is kept only in memory, so a restart discards it and requests a new block. That wastes some of
+//! the 2^64 IDs, but a copied or rolled-back disk can never use an ID twice. The drawback is that a node that
+//! restarts while the meta group has no majority cannot split ranges until the majority is back.
 
 use crate::meta::limits::GRANT_IDS_MAX;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Ids asked for at a time; more are asked for when less than half of it is left.
+/// The number of IDs to request at a time. A new block is requested when fewer than half as many are left.
 const BLOCK_IDS: u64 = 4096;
 const _: () = assert!(BLOCK_IDS <= GRANT_IDS_MAX);
 
-/// The ids of one node. Taking needs no meta group; only when all are used up does it wait for one.
+/// A node's pool of unused IDs. Taking IDs needs the meta group only when the pool is exhausted.
 #[derive(Debug, Default)]
 pub struct Ids {
     blocks: Mutex<Blocks>,
@@ -20,15 +21,15 @@ pub struct Ids {
 
 #[derive(Debug, Default)]
 struct Blocks {
-    /// Each was granted, none is empty.
+    /// The unused parts of the allocated blocks. None of them is empty.
     blocks: VecDeque<Range<u64>>,
-    /// Somebody wanted so many at once, and there were too few.
+    /// The largest request that could not be served since the last refill, or 0.
     wanted: u64,
 }
 
 impl Ids {
-    /// So many ids in a row that nobody else has or will get. None: there are too few now; more come as soon as a quorum
-    /// of the meta group gives them.
+    /// Takes `count` consecutive IDs that are unique in the cluster. Returns `None` if no block has enough.
+    /// The pool is then refilled as soon as the meta group has a majority.
     pub fn take(&self, count: u64) -> Option<Range<u64>> {
         let mut held = self.lock();
         let fits = |block: &Range<u64>| block.end - block.start >= count;
@@ -45,19 +46,19 @@ impl Ids {
         Some(taken)
     }
 
-    /// How many are left.
+    /// Returns the number of unused IDs.
     pub fn left(&self) -> u64 {
         self.lock().left()
     }
 
-    /// How many to ask for now; None: there are enough.
+    /// Returns the number of IDs to request from the meta group, or `None` if the pool has enough.
     pub fn shortage(&self) -> Option<u64> {
         let held = self.lock();
         let is_short = held.left() < BLOCK_IDS / 2 || held.wanted > 0;
         is_short.then(|| held.wanted.clamp(BLOCK_IDS, GRANT_IDS_MAX))
     }
 
-    /// The meta group gave these.
+    /// Adds a block that the meta group has allocated to this node.
     pub fn refill(&self, granted: Range<u64>) {
         let mut held = self.lock();
         held.wanted = 0;

@@ -1,5 +1,7 @@
-//! Compares the replicas of ranges: begins audits of what this node leads, and does what follows from what its own replicas
-//! found. How states are compared, and who is right, is `audit`'s business.
+//! Runs the audits that compare the replicas of a range.
+//!
+//! This task starts audits of the ranges that this node leads, and acts on the results of its local replicas.
+//! `range_ops/audit.rs` defines how states are compared and which replica counts as correct.
 
 use crate::apply::{Audits, Finding};
 use crate::kv::Slice;
@@ -17,16 +19,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// After a start there are other things to do.
+/// The delay before the first audit, which keeps audits from competing with the node's startup.
 const FIRST: Duration = Duration::from_secs(60);
-/// How often to look for ranges that are due, at most and at least.
+/// The shortest and longest interval between two checks for ranges whose audit is due.
 const LOOKS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(60)];
-/// How long one entry may take.
+/// The timeout for proposing one audit entry.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a replica tries to say what it found: without it the others may still know enough.
+/// The number of attempts to report a replica's checksum. If all fail, the other checksums may still be
+/// enough.
 const SAYINGS_MAX: u32 = 5;
 
-/// Audits the ranges of one node.
+/// The task that audits the ranges of this node.
 pub(crate) struct Auditor {
     pub(crate) options: AuditOptions,
     pub(crate) service: Arc<dyn Service>,
@@ -37,11 +40,12 @@ pub(crate) struct Auditor {
 }
 
 impl Auditor {
-    /// Runs until it is dropped. Findings are heeded also where audits are off: other nodes may begin some.
+    /// Runs audits until the future is dropped. Results are handled even if audits are disabled on this node,
+    /// because other nodes may start them.
     pub(crate) async fn run(self) {
         let (found, findings) = unbounded_channel();
         self.audits.tell(move |finding| {
-            let _ = found.send(finding); // nobody listens once the node stops
+            let _ = found.send(finding); // the receiver is gone once the node stops
         });
         tokio::join!(self.set_level_check(findings), self.begin());
     }
@@ -75,28 +79,28 @@ impl Auditor {
         self.metrics.audits.ended(verdict);
         let range = group.0;
         match verdict {
-            Verdict::Same => tracing::debug!(range, audit, "the replica's state is that of the others"),
+            Verdict::Same => tracing::debug!(range, audit, "the local replica matches the other replicas"),
             Verdict::Differs { own, others } => {
                 tracing::error!(
                     range,
                     audit,
                     own = format!("{own:032x}"),
                     others = format!("{others:032x}"),
-                    "the state of the replica on this node differs from that of most others: it is barred, and serves nothing \
-                     any more; docs/operations.md says what to do"
+                    "the local replica differs from the majority of the range's replicas, so it is barred \
+                     (quarantined) and serves no more requests; see docs/operating/audits.md"
                 );
                 self.intake.order(Control::Bar(group));
             }
             Verdict::Unclear => tracing::error!(
                 range,
                 audit,
-                "the replicas of the range differ, and no state is that of most of them: all go on, and one is wrong; \
-                 docs/operations.md says what to do"
+                "the range's replicas differ and no state has a majority, so all keep serving although at \
+                 least one is wrong; see docs/operating/audits.md"
             ),
         }
     }
 
-    /// Audits what is due, one range after the other.
+    /// Audits the ranges that are due, one at a time.
     async fn begin(&self) {
         let AuditOptions { rate, interval } = self.options;
         if rate == 0 {
@@ -110,7 +114,7 @@ impl Auditor {
             for group in self.due(&led, &begun) {
                 begun.insert(group, Instant::now());
                 if let Err(why) = self.audit(group).await {
-                    tracing::debug!(range = group.0, why, "an audit was not completed");
+                    tracing::debug!(range = group.0, why, "an audit did not complete");
                 }
             }
             let pause = (interval / 100).clamp(LOOKS[0], LOOKS[1]);
@@ -118,7 +122,8 @@ impl Auditor {
         }
     }
 
-    /// Ranges with several replicas whose last audit, as far as this node saw any, is too long ago.
+    /// Returns the ranges that have several replicas and no audit within the interval, as far as this node
+    /// knows.
     fn due(&self, led: &[GroupId], begun: &BTreeMap<GroupId, Instant>) -> Vec<GroupId> {
         let interval = self.options.interval;
         let (ended, now) = (self.audits.ended(), wall_clock());
@@ -136,14 +141,16 @@ impl Auditor {
             .collect()
     }
 
-    /// Err: this node leads the range no more, or lost sight of the audit; whoever leads begins another one.
+    /// Audits one range, piece by piece. Fails if this node no longer leads the range or has lost track of
+    /// the audit, in which case the leader starts a new one.
     async fn audit(&self, group: GroupId) -> Result<(), &'static str> {
         let (mut audit, mut from) = (0, Vec::new());
         loop {
             let step = Step::Sum {
                 audit,
                 from: Slice(&from),
-                // The first piece is a single row: what follows is read from the disk meanwhile.
+                // The first piece is a single row, so that the following rows can be loaded from disk in the
+                // meantime.
                 bytes: if audit == 0 { 1 } else { PIECE_BYTES },
             };
             let answer = ask(&self.service, group, step.encode()).await;
@@ -153,7 +160,7 @@ impl Auditor {
                 bytes,
             }) = answer
             else {
-                return Err("the range has another leader, or none, or a replica that restarted");
+                return Err("the range changed or lost its leader, or a replica restarted");
             };
             self.metrics.audits.bytes.inc_by(bytes);
             let weight = bytes.max(u64::from(PIECE_BYTES)) as f64;
@@ -167,14 +174,17 @@ impl Auditor {
     }
 }
 
-/// Tells the members what the replica here found. Saying it twice is saying it once.
+/// Proposes the local replica's checksum to its group, with retries. A duplicate has no effect.
 async fn say(service: Arc<dyn Service>, group: GroupId, step: Bytes) {
     for _ in 0..SAYINGS_MAX {
         if ask(&service, group, step.clone()).await.is_some() {
             return;
         }
     }
-    tracing::debug!(range = group.0, "no leader heard what the replica here found");
+    tracing::debug!(
+        range = group.0,
+        "cannot report the local replica's checksum to a leader"
+    );
 }
 
 async fn ask(service: &Arc<dyn Service>, group: GroupId, payload: Bytes) -> Option<Answer> {
@@ -190,7 +200,8 @@ async fn ask(service: &Arc<dyn Service>, group: GroupId, payload: Bytes) -> Opti
     }
 }
 
-/// Whether a wall clock showed `at` less than `interval` ago. A time that lies ahead was noted by a clock that has been set back since.
+/// Returns `true` if the wall-clock time `at` is within `interval` of `now`. A time in the future was
+/// recorded before the clock was set back.
 fn is_within(at: u64, now: u64, interval: Duration) -> bool {
     Duration::from_millis(now.abs_diff(at)) < interval
 }

@@ -1,20 +1,23 @@
-//! Whether this node's checkpoints fall behind: its log or its memtables are full, and no checkpoint ends. Pure.
+//! Detects that this node's checkpoints fall behind: its log or memtables are full, and no checkpoint
+//! completes.
 //!
-//! A leader there refuses every write. It hands nothing to its disk, so it would not even notice that the disk hangs.
+//! A leader in that state rejects every write. It then submits nothing to its disk, so it would not otherwise
+//! notice that the disk hangs. This module does no I/O.
 
-/// For so many looks a full store is only busy.
+/// The number of consecutive checks for which a full store counts as merely busy.
 const LOOKS: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     checkpoints: u64,
     refusals: u64,
-    /// Looks since something was refused, with no checkpoint since.
+    /// The number of checks since a write was rejected, during which no checkpoint has completed.
     looks: u32,
 }
 
 impl Backlog {
-    /// So many checkpoints have ended until now, and so much was refused for want of room.
+    /// Returns `true` if checkpoints are falling behind. The arguments are running totals of completed
+    /// checkpoints, and of writes that were rejected because the store was full.
     pub(super) fn look(&mut self, checkpoints: u64, refusals: u64) -> bool {
         let is_full = checkpoints == self.checkpoints && (self.looks > 0 || refusals > self.refusals);
         *self = Backlog {

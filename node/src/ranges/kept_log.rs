@@ -29,15 +29,17 @@ const GRACE: Duration = Duration::from_secs(3);
 /// The time for which entries are kept while a node with a full disk is away, as in a restart. That node rejects
 /// most snapshots, so the log is the best way for deletes to reach it.
 const FULL_PEER_GRACE: Duration = Duration::from_secs(60);
-/// A node is away if its last heartbeat is this old. It is less than [`GRACE`], so the node's entries are still there.
+/// A node counts as away once its last heartbeat is this old. This is less than [`GRACE`], so the entries
+/// that the node needs have not been truncated yet.
 const AWAY_AFTER: Duration = Duration::from_secs(2);
-/// The time that such a node gets to catch up after its return.
+/// The time that a node with a full disk gets to catch up after it reconnects.
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// A follower with a full disk counts as stuck if it is behind and has taken no entry for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 /// After this long, a stuck follower gets a snapshot in any case. The range may have shrunk before this node became its leader.
 const STUCK_MAX: Duration = Duration::from_secs(300);
-/// A larger range keeps its log, because its snapshot would not fit into the reserve of a follower with the default options.
+/// The size above which a range keeps its log for a stuck follower. With the default options, a larger
+/// snapshot would not fit into the follower's disk reserve.
 const SNAPSHOT_BYTES_MAX: u64 = 48 << 20;
 /// The number of replicas whose status is requested at a time.
 const AT_ONCE: usize = 64;
@@ -52,11 +54,12 @@ pub(crate) struct LogTrimmer {
 }
 
 impl LogTrimmer {
-    /// Runs until it is dropped.
+    /// Checks and truncates the logs once per interval, until the future is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The marks outlast a shortage, because at the limit it comes and goes with each checkpoint.
+        // Keep the marks after a shortage ends, because a disk near its limit runs short again between
+        // checkpoints.
         let (mut marks, mut awaited_until) = (Marks::default(), Instant::now());
         let mut stalls = Stalls::default();
         loop {
@@ -187,7 +190,7 @@ struct Stall {
     /// The follower's last entry, and the time at which that was first seen.
     matched: Index,
     since: Instant,
-    /// The largest size of the range since then.
+    /// The largest size of the range in bytes since the follower stalled.
     bytes_max: u64,
 }
 

@@ -1,4 +1,5 @@
-//! What `replicate.rs` needs of its own node: the replicas here, links, and time. The simulator plays them.
+//! The interface through which `replicate.rs` accesses its node's replicas, links and clock. The simulator
+//! has its own implementation.
 
 use crate::apply::Loads;
 use crate::cluster::heartbeats::Heartbeats;
@@ -15,27 +16,28 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use transport_quic::Transport;
 
-/// How often to look whether the next step can be taken.
+/// The interval between two checks of whether the next step of an operation can be taken.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A node, as whoever changes replicas there sees it.
+/// The parts of the local node that the task that changes replicas needs.
 pub trait Local {
-    /// What time it is.
+    /// Returns the current time.
     fn now(&self) -> Instant;
-    /// Waits until it is worth another look.
+    /// Waits until it is time to check the range again.
     fn pause(&self) -> impl Future<Output = ()>;
-    /// The state of the group's replica: None when there is none, or its worker is slow to tell.
+    /// Returns the status of the group's local replica, or `None` if there is none or its worker does not
+    /// respond in time.
     fn status(&self, group: GroupId) -> impl Future<Output = Option<Status>>;
-    /// How much its range holds; None: it is being counted.
+    /// Returns the size of the range in bytes, or `None` while it is being counted.
     fn bytes(&self, group: GroupId) -> Option<u64>;
-    /// As `Raft::change_membership`.
+    /// Changes the group's membership, as `Raft::change_membership` does.
     fn change(&self, group: GroupId, changes: Vec<MemberChange>)
     -> impl Future<Output = Result<(), Failure>>;
-    /// As `Raft::transfer_leadership`.
+    /// Transfers the group's leadership, as `Raft::transfer_leadership` does.
     fn transfer(&self, group: GroupId, successor: ReplicaId) -> impl Future<Output = Result<(), Failure>>;
-    /// The other nodes that there is a link to.
+    /// Returns the other nodes to which this node has a link.
     fn live(&self) -> BTreeSet<NodeId>;
-    /// The other nodes that say that their disks are nearly full.
+    /// Returns the other nodes that report a nearly full disk.
     fn full(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
@@ -43,17 +45,18 @@ pub trait Local {
     fn lacks_space(&self, _group: GroupId, _replica: ReplicaId) -> bool {
         false
     }
-    /// Whether this one of them says that it has a link to each of the others.
+    /// Returns `true` if `node` responds and reports a link to each of `others`.
     fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
 }
 
-/// A real one.
+/// The implementation of [`Local`] for a real server process.
 pub(crate) struct Process {
     pub(crate) rafts: Rafts,
     pub(crate) loads: Arc<Loads>,
     pub(crate) transport: Weak<Transport>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
-    /// Hears who votes: every group is looked at when it gets its leader here, and after each change of its members.
+    /// Records each group's voters. It stays current because a group's status is read whenever this node
+    /// becomes its leader, and after each membership change.
     pub(crate) notes: Arc<Notes>,
     pub(crate) space_rejections: Arc<SpaceRejections>,
 }
@@ -64,7 +67,7 @@ impl Local for Process {
     }
 
     async fn pause(&self) {
-        tokio::time::sleep(LOOK).await; // pace: between two looks
+        tokio::time::sleep(LOOK).await; // pace: between two checks
     }
 
     async fn status(&self, group: GroupId) -> Option<Status> {

@@ -1,8 +1,8 @@
-//! Merges a range that this node leads into its left neighbour, and ends the replicas of ranges that were merged away. What the steps
-//! mean: `merge.rs` at the top.
+//! Merges a range that this node leads into its left neighbour, and deletes local replicas of ranges that
+//! were merged away. `range_ops/merge.rs` explains the steps of a merge.
 //!
-//! A merge that stops anywhere is taken up by whoever leads the range next: a frozen range is either absorbed already, or thawed once its
-//! neighbour has promised not to absorb it.
+//! If a merge is interrupted at any step, the range's next leader resolves it. A frozen range has either been
+//! absorbed already, or is thawed once its neighbour has committed not to absorb it.
 
 use crate::kv::answer::is_wrong_range;
 use crate::kv::{Query, Slice};
@@ -19,32 +19,33 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
-/// How long each step may take.
+/// The timeout for each step of a merge.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// A range may have grown since it was weighed, and the answers that it keeps are not weighed at all.
+/// The maximum number of bytes that a merge copies. It exceeds the merge limit because a range may have grown
+/// since it was measured, and because its stored responses are not measured.
 const HANDED_BYTES_MAX: u64 = 2 * MERGED_BYTES_MAX;
-/// How often to look for ranges that were merged away.
+/// The interval between two checks for ranges that were merged away.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Merges ranges. Cheap to clone.
+/// Carries out merges. Cheap to clone.
 #[derive(Clone)]
 pub struct Merger {
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// The way to the ranges.
+    /// The service through which requests reach the two ranges.
     pub service: Arc<dyn Service>,
-    /// The way to the meta group.
+    /// The client for the meta group.
     pub client: MetaClient,
-    /// How long each step may take.
+    /// The timeout for each step of a merge.
     pub timeout: Duration,
 }
 
-/// Why a merge did not come to its end.
+/// The reason why a merge did not complete.
 #[derive(Debug)]
 pub enum Stopped {
-    /// Another node has taken it up, as after a change of leaders: it must be left alone.
+    /// Another node has taken over the merge, as after a leader change. This node must not interfere.
     Superseded,
-    /// Anything else.
+    /// The merge failed for the given reason.
     Failed(String),
 }
 
@@ -54,22 +55,25 @@ impl From<String> for Stopped {
     }
 }
 
-/// A frozen range.
+/// A range that has been frozen for a merge.
 struct Frozen {
-    /// By this entry of its log.
+    /// The log index of the entry that froze the range.
     at: u64,
     range: Described,
     totals: crate::kv::split::Totals,
 }
 
 impl Merger {
-    /// Merges the range into its neighbour: Ok when that has its keys. If not, the range serves them as before, or somebody has to come
-    /// back to it.
+    /// Merges `right` into its left neighbour `into`. Returns `Ok` once the neighbour holds the keys.
+    ///
+    /// After an error, `right` either serves its keys as before, or stays frozen until a later attempt
+    /// resolves the merge.
     pub async fn merge(&self, right: GroupId, into: GroupId, generation: u64) -> Result<(), Stopped> {
-        // A neighbour that does not answer now would leave the keys without service.
+        // Check the neighbour before the freeze, because the keys would stay unavailable while it does not
+        // respond.
         let nothing = Query::Exists { keys: Vec::new() }.encode();
         if is_wrong_range(&self.ask(into, Kind::Read, nothing).await?) {
-            return Err(format!("range {} is being merged itself", into.0).into());
+            return Err(format!("range {} is itself being merged", into.0).into());
         }
         // A unique ID keeps the rows of two simultaneous attempts apart. It is fetched before the freeze, so that the keys
         // stay in service while the meta group does not answer.
@@ -101,7 +105,8 @@ impl Merger {
         }
     }
 
-    /// A frozen range that nobody merges goes on, unless its neighbour has its keys already. True: that is so.
+    /// Aborts the merge of a range that was frozen at index `frozen`, and thaws the range. If the neighbour
+    /// has already absorbed it, completes the merge instead and returns `true`.
     pub async fn give_up(&self, right: GroupId, into: GroupId, frozen: u64) -> Result<bool, String> {
         let decline = Merge::Decline {
             right: right.0,
@@ -118,7 +123,8 @@ impl Merger {
         }
     }
 
-    /// What a range decided, whoever was merged with it knows since.
+    /// Proposes `decline` to the left range. If that range was merged away itself, follows the chain of
+    /// surviving ranges, which inherit its decisions. Returns the range that answered, and its answer.
     async fn ask_left(&self, mut into: GroupId, decline: &Merge<'_>) -> Result<(GroupId, Answer), String> {
         loop {
             let why = match self.step(into, decline).await {
@@ -133,9 +139,11 @@ impl Merger {
         }
     }
 
-    /// The same for whoever does not know since when it is frozen.
+    /// Resolves an interrupted merge as [`Merger::give_up`] does, for a caller that does not know the index
+    /// of the freeze.
     pub async fn resume(&self, right: GroupId, into: GroupId) -> Result<(), String> {
-        // It may be over. Then its neighbour may hold up the replicas that it would need to agree on anything itself.
+        // Ask the neighbour first, because the range may have been absorbed. The neighbour may then block the
+        // replicas that the range would need to commit anything itself.
         let is_over = Merge::Decline {
             right: right.0,
             frozen: 0,
@@ -149,7 +157,7 @@ impl Merger {
         };
         match self.step(right, &again).await? {
             Answer::Frozen { frozen, .. } => self.give_up(right, into, frozen).await.map(drop),
-            Answer::Refused { .. } => Ok(()), // it is not frozen any more
+            Answer::Refused { .. } => Ok(()), // already thawed
             other => Err(unexpected(other)),
         }
     }
@@ -168,7 +176,7 @@ impl Merger {
             totals: frozen.totals,
         };
         if self.taken(into, &begin).await? {
-            return Ok(()); // whoever led the range before has done it
+            return Ok(()); // an earlier leader has completed the merge
         }
         let (mut parts, mut bytes, mut from) = (0, 0, Some(Vec::new()));
         while let Some(start) = from {
@@ -177,7 +185,9 @@ impl Merger {
             bytes += answer.len() as u64;
             if bytes > HANDED_BYTES_MAX {
                 let most = MERGED_BYTES_MAX >> 20;
-                return Err(format!("it holds more than the {most} MiB that are merged").into());
+                return Err(
+                    format!("the range holds more than {most} MiB, which is the limit for a merge").into(),
+                );
             }
             let (rows, next) = match Answer::decode(&answer) {
                 Some(Answer::Rows { rows, next }) => (rows, next),
@@ -196,13 +206,13 @@ impl Merger {
         self.taken(into, &absorb).await.map(drop)
     }
 
-    /// From now on every node that has a replica of it may remove it.
+    /// Records the merge in the meta group, which allows every node to delete its replica of `right`.
     async fn end(&self, right: GroupId, into: GroupId) -> Result<(), String> {
         let ended = self.client.end_group(right, into).await;
         ended.map_err(|why| why.to_string())
     }
 
-    /// True: the left range has all keys already.
+    /// Proposes a step to the left range. Returns `true` if that range has already absorbed the right one.
     async fn taken(&self, left: GroupId, step: &Merge<'_>) -> Result<bool, Stopped> {
         match self.step(left, step).await? {
             Answer::Done(_) => Ok(false),
@@ -243,11 +253,13 @@ fn unexpected(answer: Answer) -> String {
 }
 
 fn not_understood() -> String {
-    "the leader of the range runs another version of flotilla".to_owned()
+    "cannot decode the response of the range's leader, which runs another version of flotilla".to_owned()
 }
 
-/// Ends the replicas here of ranges that were merged away. Each node does it for itself: the group need not agree on its own end, and
-/// cannot once some of its replicas are gone.
+/// The task that deletes local replicas of ranges that were merged away.
+///
+/// Each node does this independently. The group does not need to agree on its own deletion, and could not
+/// once some of its replicas are gone.
 pub(crate) struct Remover {
     pub(crate) client: MetaClient,
     pub(crate) view: View,
@@ -255,7 +267,7 @@ pub(crate) struct Remover {
 }
 
 impl Remover {
-    /// Runs until it is dropped.
+    /// Checks for merged ranges once per interval, until the future is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -268,7 +280,7 @@ impl Remover {
                     Ok(merged) => merged
                         .into_iter()
                         .for_each(|(group, into)| self.remove(group, into)),
-                    Err(why) => tracing::debug!(%why, "ranges that were merged away are looked for later"),
+                    Err(why) => tracing::debug!(%why, "cannot check for merged ranges; will retry"),
                 }
             }
         }
@@ -278,7 +290,7 @@ impl Remover {
         tracing::info!(
             range = group.0,
             into = into.0,
-            "a range was merged away: its replica here ends"
+            "deleting the local replica of a range that was merged into its neighbour"
         );
         self.intake.order(Control::Remove {
             group,
@@ -309,7 +321,8 @@ mod tests {
         })
     }
 
-    /// Agrees to everything, and the right range has so many parts of 1 MiB left.
+    /// A mock service that accepts every step. The counter is the number of 1 MiB parts that the right range
+    /// has left.
     struct Large(AtomicU64);
 
     impl Service for Large {

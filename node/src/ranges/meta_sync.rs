@@ -1,6 +1,11 @@
-//! This node's part in the work of the meta group: founds the cluster where it leads that group, joins, gets ids, reports
-//! the ranges it leads, hears of the other nodes. *Nothing that serves requests waits for any of it*: without a quorum of
-//! the meta group it tries again, and everything else goes on.
+//! Keeps this node in sync with the meta group.
+//!
+//! The task founds the cluster if this node leads the meta group, joins the cluster, refills the ID pool,
+//! reports the ranges that this node leads, and fetches the node list. It also exits the process if the
+//! cluster rejects this node.
+//!
+//! *No client request waits for any of this.* While the meta group has no majority, the task retries and the
+//! rest of the node keeps working.
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::disk_history::Rejection;
@@ -23,64 +28,66 @@ use store_redb::ExitReason;
 use tokio::sync::{Notify, watch};
 use transport_quic::{By, LinkState, LinkStats, Refusal, Transport};
 
-/// How often to ask for news of the fleet, and after what time to try again what failed.
+/// The interval for polling the node list, and for retrying a failed request.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often to ask what is to be moved while something is: the scheduler begins more as soon as that has ended.
+/// The interval for polling operations while any are running. It is short because the scheduler starts more
+/// as soon as they finish.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
-/// What changes within this time is reported together.
+/// The time for which changes are collected so that they can be reported together.
 const GATHER: Duration = Duration::from_millis(100);
-/// Who knows a node calls it at least this often; twice that is enough.
+/// The time after a start in which an existing cluster that knows this node is expected to connect. Its nodes
+/// retry well within this time.
 const RIVALS_CALL: Duration = Duration::from_secs(10);
-/// How often to read the map while it changes.
+/// The interval for reading the range map while it keeps changing.
 const MAP_INTERVAL: Duration = Duration::from_secs(5);
 /// For this long after its start, a node of a recovered cluster reads the map whenever it has changed.
 const AFTER_RECOVERY: Duration = Duration::from_secs(60);
-/// How long one request to the meta group may take.
+/// The timeout for one request to the meta group.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What it works with.
+/// The task that keeps this node in sync with the meta group.
 pub(crate) struct MetaSync {
-    /// The way to the meta group.
+    /// The client for the meta group.
     pub(crate) client: MetaClient,
-    /// How this node presents itself.
+    /// The information that this node reports about itself.
     pub(crate) member: Member,
-    /// The uuid of its state file.
+    /// The UUID of this node's state file.
     pub(crate) file: u128,
-    /// What the cluster began with, if this node did, too.
+    /// The cluster's initial nodes and ranges, if this node is a founding member.
     pub(crate) founding: Option<Founding>,
     pub(crate) view: View,
-    /// Filled here, used by whoever makes groups and replicas.
+    /// The ID pool, which this task refills for the tasks that create groups and replicas.
     pub(crate) ids: Arc<Ids>,
-    /// What is to be reported.
+    /// The ranges that must be reported to the meta group.
     pub(crate) due: Arc<Due>,
-    /// The nodes as the meta group told last.
+    /// Publishes the latest node list.
     pub(crate) node_list: watch::Sender<NodeList>,
-    /// What it wants moved.
+    /// Publishes the latest running operations and placement rules.
     pub(crate) placement: watch::Sender<Option<Placement>>,
-    /// A node called that is not known here.
+    /// Notified when an unknown node tries to connect.
     pub(crate) unknown_nodes: Arc<Notify>,
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) transport: Weak<Transport>,
-    /// Nodes whose addresses the options say.
+    /// The nodes whose addresses are set in the options, and so are not taken from the node list.
     pub(crate) fixed: BTreeSet<NodeId>,
-    /// Its data directory was empty when this process began.
+    /// Whether the data directory was empty when this process started.
     pub(crate) is_new: bool,
-    /// When it did.
+    /// The time at which this process started.
     pub(crate) began: Instant,
-    /// A node of another cluster, of the same CA, that knows this one.
+    /// Set to a node that knows this node but belongs to another cluster with the same CA.
     pub(crate) rival: Arc<OnceLock<NodeId>>,
 }
 
-/// What earlier visits to the meta group did.
+/// The progress of earlier rounds of synchronization.
 #[derive(Default)]
 struct Done {
     has_joined: bool,
-    /// The version of the map that was read last, and when.
+    /// The version of the range map that was last read, and the time of that read.
     map: (u64, Option<Instant>),
 }
 
 impl MetaSync {
-    /// Runs until it is dropped.
+    /// Runs all synchronization loops until the future is dropped.
     pub(crate) async fn run(&self) {
         tokio::join!(
             self.attend(),
@@ -90,7 +97,8 @@ impl MetaSync {
         );
     }
 
-    /// Who speaks for a disk that is a copy, or older than others know, ends before it does harm.
+    /// Exits the process, before it can do harm, if peers report that this node's disk is a copy or was
+    /// rolled back.
     async fn watch_rejections(&self) {
         loop {
             let links = self.transport.upgrade().map(|transport| transport.links());
@@ -100,12 +108,13 @@ impl MetaSync {
             }
             self.exit_if_file_differs(&links);
             self.yield_to_rivals();
-            tokio::time::sleep(GATHER).await; // pace: links change when they like
+            tokio::time::sleep(GATHER).await; // pace: links can change at any time
         }
     }
 
-    /// A node that lost its disk and was told to begin a cluster hears a moment later of the one that it belongs to, whose nodes
-    /// call it all the time.
+    /// Exits if this node has just founded a new cluster but belongs to an existing one. That happens if it
+    /// lost its disk and is configured to found a cluster. It finds out quickly, because its old peers keep
+    /// trying to connect.
     fn yield_to_rivals(&self) {
         let is_alone = self
             .founding
@@ -117,8 +126,8 @@ impl MetaSync {
             && self.began.elapsed() < RIVALS_CALL
         {
             let why = format!(
-                "node {} calls, and belongs to another cluster of the same CA, which knows this node by a disk that it does \
-                 not have any more; the cluster that was begun here a moment ago is given up",
+                "node {} belongs to another cluster with the same CA, which knows this node with a disk \
+                 that it no longer has; the cluster that this node has just founded is given up",
                 rival.0
             );
             self.cluster_file.give_up(&why);
@@ -126,7 +135,8 @@ impl MetaSync {
         }
     }
 
-    /// Asks the linked nodes who it is that calls and is not known here: the meta group may be led by that very node.
+    /// Fetches the node list from connected peers when an unknown node tries to connect. The meta group
+    /// cannot be used for this, because the unknown node may be its leader.
     async fn listen(&self) {
         loop {
             self.unknown_nodes.notified().await;
@@ -139,7 +149,7 @@ impl MetaSync {
                         .for_each(|node_list| self.hear(node_list));
                 }
             }
-            tokio::time::sleep(GATHER).await; // pace: who is refused calls again and again
+            tokio::time::sleep(GATHER).await; // pace: a rejected node keeps reconnecting
         }
     }
 
@@ -154,8 +164,9 @@ impl MetaSync {
                     leave(self.member.node, &why.to_string());
                 }
                 Err(why) => {
-                    tracing::debug!(node = self.member.node.0, %why, "the meta group is asked again");
-                    // It may have left all nodes that it is looked for on: the others know where it is.
+                    tracing::debug!(node = self.member.node.0, %why, "cannot synchronize with the meta group; will retry");
+                    // The meta group may have moved off all nodes on which this node looks for it, so ask the
+                    // peers where it is.
                     self.unknown_nodes.notify_one();
                 }
                 Ok(()) => {}
@@ -164,23 +175,25 @@ impl MetaSync {
         }
     }
 
-    /// Until the next visit.
+    /// Waits until the next round of synchronization. Meanwhile, polls the operations if any are running.
     async fn pause(&self) {
         let until = Instant::now() + INTERVAL;
         let is_busy = |placement: &Placement| !placement.running.is_empty();
         while self.placement.borrow().as_ref().is_some_and(is_busy) && Instant::now() + BUSY_INTERVAL < until
         {
-            tokio::time::sleep(BUSY_INTERVAL).await; // pace: see there
+            tokio::time::sleep(BUSY_INTERVAL).await; // pace: see BUSY_INTERVAL
             if let Ok(placement) = self.client.placement().await {
                 self.placement.send_replace(Some(placement));
             }
         }
-        tokio::time::sleep_until(until.into()).await; // pace: between two visits
+        tokio::time::sleep_until(until.into()).await; // pace: between two rounds
     }
 
-    /// A node that the others know by another disk has forgotten what it promised them. They do not let it near them, so that it can do
-    /// no harm; it says why, and ends. If it was empty at its start it does so although another node is linked: that one may have been
-    /// emptied, too, and both would begin a cluster beside the one that has the data.
+    /// Exits with an explanation if peers know this node by a different state file. Such a node has lost its
+    /// Raft votes and log, so its peers reject its connections to keep it from doing harm.
+    ///
+    /// A node that started with an empty directory exits even if another node accepts it. That node may have
+    /// been wiped too, and the two would found a second cluster beside the one that has the data.
     fn exit_if_file_differs(&self, links: &[LinkStats]) {
         let is_linked = links
             .iter()
@@ -202,7 +215,8 @@ impl MetaSync {
         }
     }
 
-    /// A node without a past whom nobody lets in ends, whatever the reason. Once it has joined, old refusals say nothing.
+    /// Exits if this node started with an empty directory, has no link, and a peer has refused to admit it
+    /// for any reason. Once the node has joined, earlier refusals are ignored.
     fn exit_if_refused(&self, has_joined: bool) {
         let transport = self.transport.upgrade().filter(|_| self.is_new && !has_joined);
         let Some(transport) = transport else { return };
@@ -229,7 +243,10 @@ impl MetaSync {
         if !done.has_joined {
             self.client.join(self.file, self.member.clone()).await?;
             done.has_joined = true;
-            tracing::info!(node = self.member.node.0, "the meta group knows this node");
+            tracing::info!(
+                node = self.member.node.0,
+                "registered this node with the meta group"
+            );
             node_list = self.client.node_list(known).await?;
         }
         let ranges = node_list.ranges;
@@ -244,7 +261,7 @@ impl MetaSync {
         self.client.replenish(self.member.node, &self.ids).await?;
         match self.client.placement().await {
             Err(Failed::Refused(_)) => {
-                // The meta group is led by a node of an older version, which places replicas by the usual rules.
+                // The meta group's leader runs an older version, which uses the default placement rules.
                 self.placement.send_replace(Some(Placement::default()));
                 Ok(())
             }
@@ -252,7 +269,8 @@ impl MetaSync {
         }
     }
 
-    /// Ranges that have no replica here change without anybody telling: so the map is read again, now and then.
+    /// Publishes `placement`, and rereads the range map at a limited rate if it has changed. This node is not
+    /// otherwise notified of changes to ranges that have no local replica.
     async fn follow(&self, placement: Placement, read: &mut (u64, Option<Instant>)) -> Result<(), Failed> {
         let version = placement.map_version;
         self.placement.send_replace(Some(placement));
@@ -285,19 +303,20 @@ impl MetaSync {
             .for_each(|group| self.due.note(group));
     }
 
-    /// The meta group's leader founds the cluster: with what it began with, which all nodes know alike.
+    /// Founds the cluster if this node leads the meta group. All founding nodes have the same initial
+    /// configuration.
     async fn found(&self) -> Result<(), Failed> {
         match &self.founding {
             Some(founding) if self.view.leads(GroupId::META).is_some() => {
                 self.client.bootstrap(&bootstrap(founding)).await
             }
-            _ => Ok(()), // somebody else does; until then joining is refused
+            _ => Ok(()), // the meta group's leader founds it, and joins are rejected until then
         }
     }
 
     fn hear(&self, mut node_list: NodeList) {
         if node_list.version < self.node_list.borrow().version {
-            return; // another node has told more meanwhile
+            return; // a newer list has arrived from another node
         }
         if let Some(news) = &node_list.news {
             self.cluster_file.hear(news);
@@ -320,7 +339,8 @@ impl MetaSync {
         });
     }
 
-    /// A node that has left is served as long as it runs, and then not called any more.
+    /// Stops connecting to nodes that have left the cluster. An existing link is kept while the node still
+    /// runs.
     fn forget_left(&self) {
         let Some(transport) = self.transport.upgrade() else {
             return;
@@ -334,7 +354,7 @@ impl MetaSync {
         }
     }
 
-    /// From now on there is a link to the node, at the address that it says.
+    /// Makes the transport connect to the node at its advertised address.
     fn meet(&self, record: &NodeRecord) {
         let Member { node, addresses, .. } = &record.member;
         if let Some(transport) = self.transport.upgrade()
@@ -346,20 +366,22 @@ impl MetaSync {
         }
     }
 
-    /// Reports what changes, as long as it is led here: otherwise its leader does.
+    /// Reports changed ranges to the meta group if this node still leads them. Otherwise their new leader
+    /// reports them.
     async fn report(&self) {
         loop {
             self.due.woken().await;
-            tokio::time::sleep(GATHER).await; // pace: a split, an election of many groups come together
+            tokio::time::sleep(GATHER).await; // pace: batch the changes of a split or of many elections
             while self.cluster_file.recovery().is_some() {
-                tokio::time::sleep(GATHER).await; // pace: the map rejects new ranges until their ids are reserved
+                // pace: the map rejects new ranges until their IDs are reserved
+                tokio::time::sleep(GATHER).await;
             }
             let report = || {
                 self.due
                     .report(&self.client, self.member.node, |group| self.reported(group))
             };
             while let Err(why) = report().await {
-                tracing::debug!(node = self.member.node.0, %why, "ranges are reported again");
+                tracing::debug!(node = self.member.node.0, %why, "cannot report ranges to the meta group; will retry");
                 tokio::time::sleep(INTERVAL).await; // pace: between two attempts
             }
         }
@@ -384,7 +406,8 @@ fn rejection(links: &[LinkStats], wanted: Rejection) -> Option<&str> {
     rejections(links).find_map(|(rejection, explanation)| (rejection == wanted).then_some(explanation))
 }
 
-/// Another file holds this node's id, or this file another node's: whatever it says makes others believe what is not so.
+/// Exits the process because the cluster rejects this node's identity, for example if its ID and state file
+/// do not belong together. If it continued, its messages would mislead the other nodes.
 fn leave(node: NodeId, why: &str) -> ! {
     crate::telemetry::log::exit(
         ExitReason::Identity,
@@ -406,7 +429,7 @@ fn bootstrap(founding: &Founding) -> Command {
     }
 }
 
-/// How a node with these options presents itself.
+/// Returns the information that a node with these options reports about itself.
 pub(crate) fn member(options: &NodeOptions) -> Member {
     let host = options.advertise.rsplit_once(':').map_or("", |(host, _)| host);
     let shown = |listen: SocketAddr| match listen.ip().is_unspecified() {

@@ -1,4 +1,5 @@
-//! The replicas on this node as their workers see them, and handing over the groups that this node leads.
+//! Helpers that read the status of local replicas, and transfer the leadership of the groups that this node
+//! leads.
 
 use crate::service::unheard;
 use crate::view::View;
@@ -8,13 +9,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long a worker may take to tell the state of a replica.
+/// The timeout for a worker to report the status of a replica.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often, and how many times, to look for a status that was asked for.
+/// The polling interval of [`status_of`], which polls `STATUS_LOOKS` times.
 const STATUS_LOOK: Duration = Duration::from_millis(1);
 const STATUS_LOOKS: usize = 20;
 
-/// Asks a voter on one of the live nodes to lead each group that this node leads: on a fit one, where there is any.
+/// Starts a leadership transfer for each group that this node leads. Prefers a voter on a `fit` node, and
+/// falls back to any `live` node.
 pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: &BTreeSet<NodeId>) {
     for group in view.led_here_with(live) {
         let status = status_of(&host.raft(group));
@@ -30,7 +32,8 @@ pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: 
     }
 }
 
-/// A voter on one of these nodes that has all that it can have. Groups choose differently: nobody gets all leaderships of a node.
+/// Chooses a transfer target among the voters on `nodes` that are replicating normally. The choice depends on
+/// the group ID, so that one node does not receive all leaderships.
 pub fn successor(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> Option<ReplicaId> {
     let is_fit = |peer: &&PeerStatus| {
         let home = status.membership.nodes.get(&peer.id);
@@ -42,7 +45,8 @@ pub fn successor(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> O
     fit.get(at as usize).copied()
 }
 
-/// The state of a group's replica on this node: None when there is none, or its worker is slow to tell.
+/// Returns the status of a local replica, blocking the thread briefly. Returns `None` if there is no replica
+/// or its worker does not respond in time.
 pub(crate) fn status_of(raft: &Raft) -> Option<Status> {
     let state = raft.metrics();
     for _ in 0..STATUS_LOOKS {
@@ -50,12 +54,13 @@ pub(crate) fn status_of(raft: &Raft) -> Option<Status> {
         if status.is_some() {
             return status;
         }
-        std::thread::sleep(STATUS_LOOK); // pace: a turn takes less
+        std::thread::sleep(STATUS_LOOK); // pace: a worker's turn is shorter than this
     }
     None
 }
 
-/// What a replica's worker says of it until then: None when there is no replica, or its worker is slow to tell.
+/// Waits for a replica's status. Returns `None` if there is no replica, or its worker has not responded by
+/// `until`.
 pub(crate) async fn told(state: Option<watch::Receiver<host::Metrics>>, until: Instant) -> Option<Status> {
     let mut state = state?;
     let known = tokio::time::timeout_at(until.into(), state.wait_for(Option::is_some));

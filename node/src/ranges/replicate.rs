@@ -1,10 +1,12 @@
-//! Changes the replicas of the ranges that this node leads: carries out the operations that the meta group has for them, and gives them
-//! the replicas that they lack. `steps.rs` says what comes next.
+//! Changes the replicas of the ranges that this node leads.
 //!
-//! A range's leader does this, not the scheduler beside the meta group's leader, because it has the handle that changes the membership.
-//! The meta group's operations fence it: there is one at a time in a range, and only of the generation that the meta group knows.
-//! Missing replicas are added without a scheduler, so that a cluster grows whatever its versions are. Without a quorum of the meta group
-//! nothing begins.
+//! This task carries out the operations that the meta group has recorded for those ranges, and adds missing
+//! replicas. `placement::steps` decides each next step.
+//!
+//! A range's leader does this work instead of the scheduler, because only the leader can change the
+//! membership. The meta group fences the work: a range has one operation at a time, and only for the
+//! generation that the meta group knows. Missing replicas are added without the scheduler, so that a cluster
+//! can grow whichever versions its nodes run. No operation starts while the meta group has no majority.
 
 use crate::meta::limits::MERGED_BYTES_MAX;
 use crate::meta::{
@@ -13,6 +15,7 @@ use crate::meta::{
 };
 use crate::meta_client::{Due, MetaClient};
 use crate::placement::steps::{Nodes, Places, Step, carry_out, complete, fence};
+use crate::placement::words::counted;
 use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::{Merger, Stopped};
 use crate::view::View;
@@ -24,73 +27,77 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Ranges whose replicas this node changes at a time.
+/// The maximum number of ranges whose replicas this node changes concurrently.
 const AT_ONCE: usize = 32;
-/// After what time to come back to ranges that nobody could be found for.
+/// The interval at which ranges with unfinished work are retried, for example if no node could take a
+/// replica.
 pub const LATER: Duration = Duration::from_secs(5);
-/// Learners vote after this time even if their nodes do not reach each other: one voter is worse.
+/// After this time, learners are promoted even if their nodes cannot reach each other, because a single voter
+/// is worse.
 const LINK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often another node is asked to lead before the operation fails.
+/// The number of leadership transfer attempts after which the operation fails.
 const HAND_OVERS_MAX: u32 = 3;
-/// From one time to the next: a hand-over may take an election timeout, and writes wait meanwhile.
+/// The pause between two leadership transfer attempts. Each may block writes for up to an election timeout.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
-/// An operation that is not done after so long is given up. Many snapshots may be sent before its own.
+/// The timeout for an operation. It is long because many other snapshots may be queued before the operation's
+/// own.
 const OPERATION_MAX: Duration = Duration::from_secs(3600);
-/// How often the meta group hears that something goes on.
+/// The interval at which an operation's progress is reported to the meta group.
 const NEWS: Duration = Duration::from_secs(60);
 
-/// Looks after the replicas of the ranges that this node leads.
+/// The task that changes the replicas of the ranges that this node leads.
 pub struct Replicator<L> {
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// The way to the meta group.
+    /// The client for the meta group.
     pub client: MetaClient,
-    /// What it leads.
+    /// This node's view of the ranges, including which of them it leads.
     pub view: View,
-    /// Its replicas, links and clock.
+    /// Access to this node's replicas, links and clock.
     pub local: L,
-    /// The nodes as the meta group told last.
+    /// The latest node list from the meta group.
     pub node_list: watch::Receiver<NodeList>,
-    /// What the meta group wants moved, as it was told last; None: it was not heard yet.
+    /// The latest running operations and placement rules, or `None` until the meta group has first responded.
     pub placement: watch::Receiver<Option<Placement>>,
-    /// Ranges to look at: their leader or their replicas have changed.
+    /// The ranges to check because their leader or replicas have changed.
     pub due: Arc<Due>,
-    /// Merges them.
+    /// Carries out merge operations.
     pub merger: Merger,
-    /// Operations that this node began or ended since the meta group was heard last.
+    /// The operations that this node has started or finished since the meta group's last update.
     pub recent: Mutex<Recent>,
 }
 
-/// What the meta group's last news do not have yet.
+/// Local knowledge that the latest update from the meta group does not include.
 #[derive(Default)]
 pub struct Recent {
     begun: BTreeMap<GroupId, Operation>,
     ended: BTreeSet<u64>,
-    /// Since when there is no link to a member's node.
+    /// The time since which the link to each unreachable member's node has been down.
     missed: BTreeMap<NodeId, Instant>,
 }
 
-/// What is being done for one range.
+/// The progress of the work on one range.
 #[derive(Default)]
 struct Task {
-    /// The operation, if there is one.
+    /// The ID of the operation being carried out, if any.
     operation: Option<u64>,
-    /// When it was taken up here.
+    /// The time at which this node started the work.
     since: Option<Instant>,
-    /// Since then learners could vote, but for links between the nodes.
+    /// The time since which only missing links between the nodes have delayed the promotion of learners.
     caught_up: Option<Instant>,
-    /// When the meta group was told of it last.
+    /// The time of the last progress report to the meta group.
     told: Option<Instant>,
-    /// So often another node was asked to lead.
+    /// The number of leadership transfers attempted.
     hand_overs: u32,
-    /// When that was last.
+    /// The time of the last leadership transfer attempt.
     asked: Option<Instant>,
     /// The node that was last reported as lacking the disk space for its replica.
     short_node: Option<NodeId>,
 }
 
 impl Task {
-    /// This is being done now. False: for too long. Without an operation the range only makes room for others, and is looked at again.
+    /// Records that `operation` is the current work, and returns `false` if it has timed out. Work without an
+    /// operation times out sooner, but then only yields its slot to other ranges and is retried later.
     fn goes_on(&mut self, operation: Option<u64>, now: Instant) -> bool {
         if self.operation != operation {
             *self = Task {
@@ -101,12 +108,12 @@ impl Task {
         now - *self.since.get_or_insert(now) < operation.map_or(NEWS, |_| OPERATION_MAX)
     }
 
-    /// Whether another node is asked to lead now.
+    /// Returns whether a leadership transfer may be attempted now, or an error if all attempts are used up.
     fn may_ask(&self, now: Instant) -> Result<bool, String> {
         match self.asked {
             Some(asked) if now - asked < HAND_OVER_PAUSE => Ok(false),
             _ if self.hand_overs == HAND_OVERS_MAX => {
-                Err("the replica that was to lead did not take over".to_owned())
+                Err("the leadership transfer failed: the target replica did not take over".to_owned())
             }
             _ => Ok(true),
         }
@@ -114,7 +121,7 @@ impl Task {
 }
 
 impl Replicator<Process> {
-    /// Runs until it is dropped.
+    /// Processes the due ranges until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut node_list, mut placement) = (self.node_list.clone(), self.placement.clone());
         let mut again = tokio::time::interval(LATER);
@@ -153,7 +160,7 @@ impl Replicator<Process> {
                     let replicator = self.clone();
                     at_work.spawn(async move { (group, replicator.tend(group).await) });
                 } else {
-                    unsettled.insert(group); // once is enough at a time
+                    unsettled.insert(group); // already being processed, so check it again later
                 }
             }
         }
@@ -161,7 +168,8 @@ impl Replicator<Process> {
 }
 
 impl<L: Local> Replicator<L> {
-    /// Other nodes that may have replicas, or other rules, may mean other replicas for every range.
+    /// Marks all ranges that this node leads as due if the eligible nodes or the replica count have changed,
+    /// because any range may then need different replicas.
     pub fn look_at_all_if_new(&self, known: &mut Option<(Places, usize)>) {
         let Nodes { places, wanted, .. } = self.nodes();
         let now = Some((places, wanted));
@@ -174,7 +182,8 @@ impl<L: Local> Replicator<L> {
         }
     }
 
-    /// News of the meta group: ranges led here for which there is something to do are looked at.
+    /// Processes an update from the meta group. Marks the ranges that this node leads as due if they have an
+    /// operation.
     pub fn hear(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
         let (live, mut recent) = (self.local.live(), self.recent());
@@ -194,7 +203,7 @@ impl<L: Local> Replicator<L> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The operation that is under way in the group.
+    /// Returns the operation in flight in `group`, if any.
     pub fn operation(&self, group: GroupId) -> Option<Operation> {
         let recent = self.recent();
         let is_running = |operation: &&Operation| {
@@ -206,18 +215,19 @@ impl<L: Local> Replicator<L> {
         told.or_else(|| recent.begun.get(&group).cloned())
     }
 
-    /// Takes every step that can be taken now; false: something is left to do.
+    /// Takes every step that is currently possible for `group`. Returns `false` if work remains.
     pub async fn tend(&self, group: GroupId) -> bool {
         if self.placement.borrow().is_none() {
             // Thawing does not need the meta group, which may have had no majority since this process started.
             if self.view.leads(group).is_some() {
                 self.merge(group, None).await;
             }
-            return false; // how many replicas there should be is not known yet
+            return false; // the replica count is not known yet
         }
         let mut task = Task::default();
         while self.view.leads(group).is_some() {
-            // Before the members: a change that comes between the two must not look like somebody else's.
+            // Read the generation before the membership. Otherwise the operation's own change, if applied
+            // between the two reads, would look like an unrelated one.
             let generation = self.view.of(group).map_or(0, |range| range.generation);
             let Some(mut status) = self.local.status(group).await else {
                 return false;
@@ -238,12 +248,12 @@ impl<L: Local> Replicator<L> {
                         .await
                 }
                 false => Err(match task.short_node {
-                    Some(node) => format!("it took too long: node {} lacks disk space", node.0),
-                    None => "it took too long: a replica does not catch up".to_owned(),
+                    Some(node) => format!("timed out: node {} lacks disk space", node.0),
+                    None => "timed out: a replica did not catch up".to_owned(),
                 }),
             };
             if let Err(why) = taken {
-                tracing::debug!(%group, %why, "its replicas are changed later");
+                tracing::debug!(%group, %why, "cannot change the replicas of a range; will retry");
                 if let Some(operation) = operation {
                     self.end(&operation, Ending::Failed, &why).await;
                 }
@@ -251,7 +261,7 @@ impl<L: Local> Replicator<L> {
             }
             self.local.pause().await;
         }
-        true // the range has another leader, which goes on
+        true // the new leader continues the work
     }
 
     fn step(&self, group: GroupId, generation: u64, status: &Status, operation: Option<&Operation>) -> Step {
@@ -259,7 +269,8 @@ impl<L: Local> Replicator<L> {
         if let Some(Operation { planned, .. }) = operation {
             return fence(planned, generation, status).unwrap_or_else(|| carry_out(planned, status, &nodes));
         }
-        // Replicas are counted only to choose a node: that walks over all ranges, and after a start all ranges come here.
+        // Count each node's replicas only when a node must be chosen. Counting visits all ranges, and this
+        // code runs for every range after a start.
         if let Step::Add(..) = complete(group, status, &nodes) {
             for range in self.view.routes().descriptors() {
                 for home in range.replicas.values() {
@@ -270,8 +281,9 @@ impl<L: Local> Replicator<L> {
         complete(group, status, &nodes)
     }
 
-    /// A member without a link does not follow, and is silent for as long. Its leader may not know: one that has nothing to send takes it
-    /// for caught up, and one that rests counts no time.
+    /// Marks the members whose link is down as not replicating, and as silent since the link was lost. The
+    /// leader may not notice on its own: with nothing to send it considers them caught up, and a quiesced
+    /// leader counts no time.
     fn watch_links(&self, status: &mut Status) {
         let (live, now) = (self.local.live(), self.local.now());
         for peer in &mut status.peers {
@@ -283,7 +295,9 @@ impl<L: Local> Replicator<L> {
         }
     }
 
-    /// A range that is to merge, or was frozen for that, is looked after before its members are. None: it is neither.
+    /// Continues the range's merge, or resolves a freeze that a merge left behind. This has priority over
+    /// membership changes. Returns whether the work is complete, or `None` if the range is neither merging
+    /// nor frozen.
     async fn merge(&self, group: GroupId, operation: Option<&Operation>) -> Option<bool> {
         let (merger, frozen) = (&self.merger, self.view.frozen(group));
         let kind = operation.map(|operation| operation.planned.kind);
@@ -292,17 +306,18 @@ impl<L: Local> Replicator<L> {
                 let bytes = self.local.bytes(group);
                 let generation = self.view.of(group)?.generation;
                 let done = match bytes {
-                    None if frozen.is_none() => return Some(false), // it is being counted, as after a split
+                    None if frozen.is_none() => return Some(false), // still being counted, as after a split
                     Some(bytes) if bytes > MERGED_BYTES_MAX && frozen.is_none() => {
                         let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
-                        let why = format!("it holds {holds} MiB, and no more than {most} are merged");
+                        let why =
+                            format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
                         Err(Stopped::Failed(why))
                     }
                     _ => merger.merge(group, into, generation).await,
                 };
                 match done {
                     Ok(()) => {
-                        let why = "its neighbour has its keys";
+                        let why = "the range was merged into its left neighbour";
                         self.end(operation, Ending::Done, why).await;
                         Ok(())
                     }
@@ -314,14 +329,14 @@ impl<L: Local> Replicator<L> {
                         }
                         Err(why)
                     }
-                    Err(Stopped::Superseded) => Err("another node has taken it up".to_owned()),
+                    Err(Stopped::Superseded) => Err("another node has taken over the merge".to_owned()),
                 }
             }
             (_, _, Some(into)) => merger.resume(group, into).await,
             _ => return None,
         };
         if let Err(why) = &done {
-            tracing::debug!(%group, why, "its merge is looked after again");
+            tracing::debug!(%group, why, "the merge of a range did not complete; will check again");
         }
         Some(done.is_ok())
     }
@@ -360,10 +375,11 @@ impl<L: Local> Replicator<L> {
                 if operation.is_none() {
                     return self.begin(group, status, node, reason).await;
                 }
-                // Fresh from the meta group: above every id that the range ever had, whoever led it.
+                // Use a fresh ID from the meta group. It is higher than every ID that the range has had under
+                // any leader.
                 let fresh = match self.client.grant(self.node, 1).await {
                     Ok(fresh) => fresh,
-                    Err(Failed::Unavailable(_) | Failed::Unknown) => return Ok(()), // it elects a leader
+                    Err(Failed::Unavailable(_) | Failed::Unknown) => return Ok(()), // no meta leader yet
                     Err(why) => return Err(why.to_string()),
                 };
                 vec![MemberChange::Add(ReplicaId(fresh.start), node)]
@@ -377,8 +393,8 @@ impl<L: Local> Replicator<L> {
             return Ok(());
         }
         let done = match changes[..] {
-            [MemberChange::Add(..)] => "the new replica is sent the range's data",
-            _ => "its members have changed",
+            [MemberChange::Add(..)] => "sending the range's data to the new replica",
+            _ => "changed the range's membership",
         };
         match self.local.change(group, changes).await {
             Ok(()) => {}
@@ -417,12 +433,13 @@ impl<L: Local> Replicator<L> {
                 Operation::AWAITS_SPACE,
                 node.0
             ),
-            None => "it catches up, or its members change".to_owned(),
+            None => "waiting for a replica to catch up or for a membership change to complete".to_owned(),
         };
         self.tell(task, operation, &step).await;
     }
 
-    /// Only for those who watch, and so that nobody takes the operation for stuck.
+    /// Reports the operation's step to the meta group, at a limited rate. The report only informs operators,
+    /// and keeps the operation from looking stuck.
     async fn tell(&self, task: &mut Task, operation: Option<&Operation>, step: &str) {
         let now = self.local.now();
         let is_due = task.told.is_none_or(|told| now - told > NEWS);
@@ -432,8 +449,8 @@ impl<L: Local> Replicator<L> {
         }
     }
 
-    /// Whether a replica's node answers at this moment. A link outlives its node by seconds, and a range takes no write while it waits
-    /// for an heir.
+    /// Returns `true` if the replica's node responds right now. A link stays up for seconds after its node
+    /// fails, and a range accepts no writes while it waits for the transfer target.
     async fn answers(&self, status: &Status, replica: ReplicaId) -> bool {
         match status.membership.nodes.get(&replica) {
             Some(home) => self.local.reaches(*home, &BTreeSet::new()).await,
@@ -441,8 +458,9 @@ impl<L: Local> Replicator<L> {
         }
     }
 
-    /// Whether the members' nodes reach each other, or had time enough to. Voters that do not could elect nobody without this
-    /// node, and a node that has just joined is not known to all at once.
+    /// Returns `true` if the members' nodes can reach each other, or if `LINK_TIMEOUT` has passed. Voters
+    /// without links to each other could not elect a leader without this node, and a new node is not known to
+    /// all nodes at once.
     async fn are_linked(&self, status: &Status, task: &mut Task) -> bool {
         let live = self.local.live();
         let members = status.membership.nodes.values();
@@ -456,8 +474,10 @@ impl<L: Local> Replicator<L> {
         true
     }
 
-    /// An operation for a replica that the range lacks: at most one in a range, and only of the generation that the meta group knows. It
-    /// may not have heard of the last change yet, or have another one that this node has not heard of: the next look tries again.
+    /// Starts an operation that adds a missing replica on `node`.
+    ///
+    /// The meta group rejects it if it does not know the range's latest generation yet, or if it has another
+    /// operation that this node has not seen. In both cases, the next check tries again.
     async fn begin(
         &self,
         group: GroupId,
@@ -465,14 +485,21 @@ impl<L: Local> Replicator<L> {
         node: NodeId,
         reason: String,
     ) -> Result<(), String> {
-        let range = self.view.of(group).ok_or("it is gone")?;
+        let range = self
+            .view
+            .of(group)
+            .ok_or("the range no longer has a replica on this node")?;
         let members = status.membership.nodes.len();
         let planned = Planned {
             kind: OperationKind::AddReplica,
             group,
             generation: range.generation,
             node,
-            inputs: format!("{members} replicas, {} nodes", self.nodes().places.len()),
+            inputs: format!(
+                "{}, {}",
+                counted(members, "replica"),
+                counted(self.nodes().places.len(), "node")
+            ),
             reason,
         };
         match self.client.begin(planned.clone()).await {
@@ -494,7 +521,8 @@ impl<L: Local> Replicator<L> {
         }
     }
 
-    /// Takes up what an earlier leader of the range began. A meta group that is led by an older version does not tell of it unasked.
+    /// Takes over an operation that an earlier leader of the range started. This is needed because a meta
+    /// group leader of an older version does not list operations in its placement updates.
     async fn adopt(&self, id: u64) -> Result<(), String> {
         let operations = self.client.operations().await.map_err(|why| why.to_string())?;
         let found = operations.into_iter().find(|operation| operation.id == id);
@@ -513,11 +541,13 @@ impl<L: Local> Replicator<L> {
                 recent.ended.insert(operation.id);
                 recent.begun.remove(&operation.planned.group);
             }
-            Err(error) => tracing::debug!(operation.id, %error, "an operation is ended later"),
+            Err(error) => {
+                tracing::debug!(operation.id, %error, "cannot record the result of an operation; will retry")
+            }
         }
     }
 
-    /// Their replicas are not counted yet.
+    /// Returns the nodes that may hold replicas. Their replica counts are left at 0.
     fn nodes(&self) -> Nodes {
         let (node_list, placement) = (self.node_list.borrow(), self.placement.borrow());
         let settings = placement.as_ref().map(|placement| placement.settings.clone());
@@ -549,7 +579,7 @@ impl<L: Local> Replicator<L> {
     }
 }
 
-/// Whether waiting helps against this, or another leader goes on.
+/// Returns `true` if the failure is temporary, or if another leader will continue the work.
 fn passes(why: Failure) -> bool {
     use ChangeRefused::{Behind, InFlight, QuorumInactive, TermNotCommitted};
     matches!(

@@ -1,37 +1,40 @@
-//! Whether this node's disk is slow beside those of the others. A leader on a slow disk makes every write of its ranges wait, a follower
-//! hardly any. Pure.
+//! Detects that this node's disk is slow compared with those of the other nodes.
 //!
-//! Slow is what is slow for long, by far, and only here: a busy cluster is slow everywhere, and to move leaders would help nobody.
+//! A leader with a slow disk delays every write to its ranges, whereas a slow follower delays hardly any. A
+//! disk counts as slow only if it is much slower than the others for a sustained time. A busy cluster is slow
+//! everywhere, and moving leaders would not help there. This module does no I/O.
 
 use std::time::Duration;
 
-/// Faster than this is no trouble, whatever the others do.
+/// A disk whose log writes are faster than this is never marked as slow, however fast the others are.
 const SLOW: Duration = Duration::from_millis(50);
-/// So many times as long as the others' log writes, in the middle, to be slow; and to be fast enough again.
+/// A disk becomes slow above this multiple of the other nodes' median write time. It recovers at
+/// `FAST_TIMES`.
 const SLOW_TIMES: u32 = 5;
 const FAST_TIMES: u32 = 2;
-/// Looks in a row that say the same.
+/// The number of consecutive checks that must agree before the verdict changes.
 const LOOKS: u32 = 10;
-/// After this many looks without a write, a slow measurement is out of date. Otherwise an idle node would stay slow
-/// after its disk has recovered.
+/// After this many checks without a write, a slow measurement is out of date. Otherwise an idle node would
+/// stay slow after its disk has recovered.
 const IDLE_LOOKS: u32 = 60;
 
-/// What one node thinks of its disk.
+/// The measurements of this node's disk, and the verdict on whether it is slow.
 #[derive(Debug, Default)]
 pub(super) struct SlowDisk {
     pub(super) is_slow: bool,
-    /// Looks in a row that spoke against it.
+    /// The number of consecutive checks that contradicted `is_slow`.
     against: u32,
-    /// Seconds and number of all log writes, as of the last look.
+    /// The total duration in seconds and the count of all log writes, as of the previous check.
     seen: (f64, u64),
-    /// How long one takes, on average over the last looks.
+    /// The moving average of the duration of a log write.
     usual: Duration,
-    /// The number of looks since the last write.
+    /// The number of checks since the last write.
     idle: u32,
 }
 
 impl SlowDisk {
-    /// All log writes until now took so many seconds together. How long one takes lately; zero: there was none.
+    /// Updates the moving average from the total duration and count of all log writes so far, and returns it.
+    /// Returns zero if there has been no write.
     pub(super) fn measure(&mut self, seconds: f64, writes: u64) -> Duration {
         let (before, count) = std::mem::replace(&mut self.seen, (seconds, writes));
         let new = writes.saturating_sub(count);
@@ -49,7 +52,8 @@ impl SlowDisk {
         self.usual
     }
 
-    /// Compares it with what the others say; without others that write, nobody can tell.
+    /// Compares this disk with the write times of the `others`, and returns `true` if it is slow. Keeps the
+    /// previous verdict if no other node has written.
     pub(super) fn look(&mut self, mut others: Vec<Duration>) -> bool {
         others.retain(|took| !took.is_zero());
         others.sort_unstable();
@@ -80,7 +84,8 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// What is thought after so many looks at which a write takes so long, one a look.
+    /// Runs `looks` checks with one write of `took` milliseconds each, and returns whether the disk then
+    /// counts as slow.
     fn after(disk: &mut SlowDisk, looks: u32, took: u64, others: [u64; 2]) -> bool {
         for _ in 0..looks {
             let (seconds, writes) = disk.seen;

@@ -1,10 +1,13 @@
-//! Splits ranges, as an operator or `split_auto.rs` orders: finds the range of each key, looks at what it holds, takes ids and
-//! proposes. If a range has changed meanwhile, it looks again. Whether a range may be split there is decided when the command is
-//! applied.
+//! Carries out the range splits that an operator or `split_auto.rs` requests.
+//!
+//! The splitter finds the range of each split key, measures its contents, takes IDs for the new ranges, and
+//! proposes the split. It starts over if the range has changed in the meantime. The state machine decides
+//! whether the split is valid when it applies the command.
 
 use crate::kv::{Answer, Query, Slice};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta_client::Ids;
+use crate::placement::words::counted;
 use crate::range_ops::split::{self, Part, Refused, Split, border};
 use crate::ranges::split_journal::{Reason, SplitJournal};
 use crate::rejection::refused;
@@ -17,51 +20,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Between two attempts at what is in somebody's way.
+/// The pause before a retry after a temporary obstacle.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Keys that a worker weighs at a time: it does nothing else meanwhile.
+/// The number of keys that one size query measures. It is limited because the query blocks the worker.
 const WEIGHED_KEYS: u32 = 1024;
-/// How many looks at a range decide where one part of it ends.
+/// The number of size queries per part when searching for split keys. More queries give more even parts.
 const LOOKS_PER_PART: u64 = 16;
 
-/// Splits ranges.
+/// Carries out split requests.
 #[derive(Clone)]
 pub(crate) struct Splitter {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) view: View,
     pub(crate) ids: Arc<Ids>,
-    /// Hears what was split, and why.
+    /// Records each completed split and its reason.
     pub(crate) journal: SplitJournal,
 }
 
-/// What is wanted.
+/// A request to split one or more ranges.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
-    /// Only this range; None: whichever hold the keys.
+    /// The range to split, or `None` to split whichever ranges hold the split keys.
     pub(crate) range: Option<GroupId>,
-    /// Only while the range is of this generation.
+    /// If set, the split is rejected unless the range has this generation.
     pub(crate) generation: Option<u64>,
     pub(crate) at: At,
-    /// Only say what would be done.
+    /// Whether this is a dry run, which only reports what would be done.
     pub(crate) is_dry: bool,
     pub(crate) until: Instant,
     pub(crate) reason: Reason,
 }
 
-/// Where to split.
+/// The way in which the split keys are chosen.
 #[derive(Clone, Debug)]
 pub(crate) enum At {
-    /// Before these keys.
+    /// Split so that each of these keys starts a range.
     Keys(BTreeSet<Bytes>),
-    /// Into so many parts of about the same size.
+    /// Split into this many parts of about equal size.
     Parts(u64),
-    /// Where its load falls into halves; whoever knows the load finds out before.
+    /// Split at the key that divides the load in half. The caller must first resolve this to `Keys`.
     Load,
-    /// Into parts of the same size, two at least, with about so many bytes each.
+    /// Split into at least two equal parts of about this many bytes each.
     Bytes(u64),
 }
 
-/// Keys and bytes.
+/// The size of a key span, in keys and in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Weight {
     keys: u64,
@@ -71,12 +74,13 @@ struct Weight {
 type Outcomes<T> = Result<T, Rejection>;
 
 impl Splitter {
-    /// Does it, or says why not. What was done before something failed stays done.
+    /// Carries out the split request. After an error, the splits that have already completed remain in
+    /// effect.
     pub(crate) async fn run(&self, order: Order) -> Outcomes<SplitReport> {
         let keys = match &order.at {
             At::Keys(keys) => keys.clone(),
             At::Parts(_) | At::Bytes(_) => self.divide(&order).await?,
-            At::Load => unreachable!("a key was found"),
+            At::Load => unreachable!("the caller resolves a split by load to a key"),
         };
         keys.iter().try_for_each(|key| check_tag(key))?;
         let mut report = SplitReport::default();
@@ -84,7 +88,8 @@ impl Splitter {
         while let Some(key) = left.first().cloned() {
             let mut range = self.locate(&key, order.until).await?;
             if range.start == key {
-                // Nothing would be proposed that could show that this border was merged away a moment ago.
+                // The key already seems to be a boundary, so no proposal would reveal a merge that has just
+                // removed it. Refresh the route with a read.
                 self.visit(&key, order.until).await?;
                 range = self.locate(&key, order.until).await?;
             }
@@ -106,7 +111,8 @@ impl Splitter {
         Ok(report)
     }
 
-    /// One range at these keys. False: it has changed meanwhile, look again.
+    /// Splits one range at `keys`. Returns `false` if the range has changed, in which case the caller must
+    /// retry.
     async fn split(
         &self,
         order: &Order,
@@ -114,7 +120,7 @@ impl Splitter {
         keys: &[Bytes],
         report: &mut SplitReport,
     ) -> Outcomes<bool> {
-        // Nobody looks at what a node reports to itself.
+        // Skip measuring the parts of an automatic split, because its report is not shown.
         let weights = match order.reason.is_by_hand() {
             true => self.weigh_parts(range, keys, order.until).await?,
             false => vec![Weight::default(); keys.len() + 1],
@@ -164,11 +170,15 @@ impl Splitter {
             .ask(Target::Group(group), Kind::Write, payload, until)
             .await?;
         split::Answer::decode(&answer).ok_or_else(|| {
-            Rejection::BadRequest("the leader of the range runs another version of flotilla".to_owned())
+            Rejection::BadRequest(
+                "cannot decode the response of the range's leader, which runs another version of flotilla"
+                    .to_owned(),
+            )
         })
     }
 
-    /// The range that holds a key, as its own replicas know it.
+    /// Returns the descriptor of the range that holds `key`. Queries the range's replicas if the route table
+    /// lacks it.
     async fn locate(&self, key: &Bytes, until: Instant) -> Outcomes<RangeDescriptor> {
         loop {
             let routes = self.view.routes();
@@ -179,11 +189,11 @@ impl Splitter {
             }
             drop(routes);
             self.visit(key, until).await?;
-            pause(until, &"nobody serves the key").await?;
+            pause(until, &"no range serves the key at the moment; try again").await?;
         }
     }
 
-    /// Whoever serves the key answers, and on the way this node learns who that is.
+    /// Sends a read for `key`, which updates the route table with the range that serves it.
     async fn visit(&self, key: &Bytes, until: Instant) -> Outcomes<()> {
         let keys = vec![Slice(key)];
         let query = Query::Exists { keys }.encode();
@@ -192,19 +202,20 @@ impl Splitter {
         Ok(())
     }
 
-    /// The ids of new groups and their replicas. Those of this node may be used up while the meta group has no quorum.
+    /// Takes IDs for new groups and their replicas, waiting for a refill if necessary. This node's pool can
+    /// run out while the meta group has no majority.
     async fn take_ids(&self, count: u64, until: Instant) -> Outcomes<std::ops::Range<u64>> {
         loop {
             if let Some(ids) = self.ids.take(count) {
                 return Ok(ids);
             }
-            let why =
-                "this node has no ids left for new ranges, and the meta group gives none: has it a quorum?";
+            let why = "this node has no IDs left for new ranges, and received none from the meta group: check \
+                 that the meta group has a majority";
             pause(until, &why).await?;
         }
     }
 
-    /// What each part of a range holds that these keys make.
+    /// Returns the size of each part that splitting `range` at `keys` would create.
     async fn weigh_parts(
         &self,
         range: &RangeDescriptor,
@@ -218,7 +229,7 @@ impl Splitter {
             let mut weight = Weight::default();
             let mut next = Some(start.clone());
             while let Some(from) = next {
-                // The leader knows the weight of the whole, unless it is counting.
+                // The leader already knows the size of the whole range, unless it is still counting.
                 let most = if keys.is_empty() { u32::MAX } else { WEIGHED_KEYS };
                 let found = self.weigh(&from, end, most, until).await?;
                 weight.keys += found.0.keys;
@@ -230,7 +241,7 @@ impl Splitter {
         Ok(weights)
     }
 
-    /// The next keys from `start` on, and the one after them.
+    /// Measures up to `keys` keys from `start`. Returns their size, and the next key if more remain.
     async fn weigh(
         &self,
         start: &Bytes,
@@ -258,14 +269,14 @@ impl Splitter {
                 Ok((weight, values[2].clone()))
             }
             _ => Err(Rejection::BadRequest(
-                "the range's leader did not weigh it".to_owned(),
+                "the range's leader did not report the size of the range".to_owned(),
             )),
         }
     }
 
-    /// The keys that cut a range into parts of about the same size.
+    /// Returns the keys that divide a range into parts of about equal size.
     async fn divide(&self, order: &Order) -> Outcomes<BTreeSet<Bytes>> {
-        let id = order.range.expect("the caller sees to it");
+        let id = order.range.expect("a split by size names its range");
         let range = self
             .view
             .routes()
@@ -277,7 +288,7 @@ impl Splitter {
         let (parts, least) = match order.at {
             At::Parts(parts) => (parts, parts),
             At::Bytes(bytes) => ((whole.bytes / bytes).clamp(2, split::PARTS_MAX as u64), 2),
-            At::Keys(_) | At::Load => unreachable!("there are keys"),
+            At::Keys(_) | At::Load => unreachable!("only splits by size search for keys"),
         };
         let keys = whole.keys / (parts * LOOKS_PER_PART);
         let keys = u32::try_from(keys).unwrap_or(u32::MAX).clamp(1, WEIGHED_KEYS);
@@ -297,10 +308,10 @@ impl Splitter {
         match found.len() as u64 + 1 >= least {
             true => Ok(found),
             false => Err(Rejection::BadRequest(format!(
-                "range {} holds {} keys, which make {} parts at most: keys that share a tag stay together",
+                "range {} holds {}, enough for at most {}, because keys that share a tag stay together",
                 id.0,
-                whole.keys,
-                found.len() + 1
+                counted(usize::try_from(whole.keys).unwrap_or(usize::MAX), "key"),
+                counted(found.len() + 1, "part")
             ))),
         }
     }
@@ -320,10 +331,10 @@ impl Splitter {
     }
 }
 
-/// Waits a moment before another look; an error when there is no time left for one.
+/// Pauses before a retry and returns `Ok(false)`. Fails with `why` if no time is left for a retry.
 async fn pause(until: Instant, why: &(impl ToString + Sync)) -> Outcomes<bool> {
     match Instant::now() + PAUSE < until {
-        true => tokio::time::sleep(PAUSE).await, // pace: what is in the way ends by itself
+        true => tokio::time::sleep(PAUSE).await, // pace: the obstacle is temporary
         false => return Err(Rejection::BadRequest(why.to_string())),
     }
     Ok(false)
@@ -331,7 +342,7 @@ async fn pause(until: Instant, why: &(impl ToString + Sync)) -> Outcomes<bool> {
 
 fn unknown(range: GroupId) -> Rejection {
     Rejection::BadRequest(format!(
-        "there is no range {}: `flotilla range ls` lists them",
+        "there is no range {}: list the ranges with `flotilla range ls`",
         range.0
     ))
 }
@@ -340,7 +351,8 @@ fn shown(key: &[u8]) -> String {
     format!("\"{}\"", key.escape_ascii())
 }
 
-/// Keys that share a tag stay together: whoever names one of them means something else.
+/// Rejects a split key that would separate keys with the same tag. The error suggests the tag's boundary
+/// instead.
 fn check_tag(key: &[u8]) -> Outcomes<()> {
     let border = border(key);
     match border == key {
@@ -357,21 +369,22 @@ fn check_range(order: &Order, range: &RangeDescriptor, key: &[u8]) -> Outcomes<(
     let id = range.group.0;
     if order.range.is_some_and(|wanted| wanted != range.group) {
         let wanted = order.range.map_or(0, |wanted| wanted.0);
-        let (key, hint) = (shown(key), "`flotilla range locate` tells where keys are");
+        let (key, hint) = (shown(key), "find a key's range with `flotilla range locate`");
         return Err(Rejection::BadRequest(format!(
             "{key} lies in range {id}, not in range {wanted}: {hint}"
         )));
     }
     match order.generation {
         Some(wanted) if wanted != range.generation => Err(Rejection::BadRequest(format!(
-            "range {id} is of generation {} by now, not {wanted}: look at it again with `flotilla range show {id}`",
+            "range {id} is now at generation {}, not {wanted}: check it with `flotilla range show {id}`",
             range.generation
         ))),
         _ => Ok(()),
     }
 }
 
-/// What a split would make, as far as it is known before; new ranges have no ids yet.
+/// Returns the descriptors that a split would create, for a dry run. They have no replicas, and `ids` are
+/// placeholders.
 fn planned(range: &RangeDescriptor, keys: &[Bytes], ids: &[u64]) -> Vec<RangeDescriptor> {
     let starts = std::iter::once(&range.start).chain(keys);
     let ends = keys.iter().cloned().map(Some).chain([range.end.clone()]);

@@ -1,12 +1,14 @@
-//! Splits ranges unasked: those that this node leads and that have outgrown their size, or take more requests than one range
-//! should. One at a time, so that many that are due together do not make a storm, and never where a split would be refused. The
-//! meta group is not asked for leave but told afterwards (`split_journal.rs`), so ranges that grow are split while it has no
-//! quorum, too.
+//! Automatically splits the ranges that this node leads when they exceed the size or request limit.
 //!
-//! In a new cluster, a range that holds most of the data is split early: nobody knows beforehand how keys begin, and those of
-//! most applications lie in one of the ranges that a cluster begins with.
+//! Splits run one at a time, so that many ranges that are due together cause no burst of work. A split that
+//! would be rejected is not attempted. The meta group does not approve splits and only records them
+//! afterwards (`split_journal.rs`), so growing ranges are split even while it has no majority.
 //!
-//! Also finds the halves of a range's load for whoever orders a split by load, and spreads the parts of all splits over nodes.
+//! In a new cluster, a range that holds most of the data is split early. Key prefixes are not known in
+//! advance, and the keys of most applications fall into just one of the initial ranges.
+//!
+//! This module also finds the split key for a manual split by load, and spreads the leadership of the parts
+//! of all splits across the nodes.
 
 use crate::apply::{Load, Loads};
 use crate::meta::descriptor::RangeDescriptor;
@@ -26,30 +28,31 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How often to look at all ranges.
+/// The interval between two checks of all ranges.
 const LOOK: Duration = Duration::from_secs(1);
-/// A range is hot when it took too many requests for so long.
+/// The time for which a range must exceed the request limit before it is split for load.
 const SUSTAINED: Duration = Duration::from_secs(10);
-/// After a split for load, and where something was in the way that passes.
+/// The cooldown after a split for load. `SHORT_REST` follows other splits and temporary obstacles.
 const REST: Duration = Duration::from_secs(30);
 const SHORT_REST: Duration = Duration::from_secs(5);
-/// Where no split helps.
+/// The cooldown after finding that a range cannot usefully be split.
 const LONG_REST: Duration = Duration::from_secs(120);
-/// How long one split may take: it looks at all keys of the range, some at a time.
+/// The timeout for one split, which may scan all keys of the range in batches.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Whoever orders a split by load waits so long for requests of a range that is not hot.
+/// The longest time for which a manual split by load samples the requests of a range that is not hot.
 const LISTEN: Duration = Duration::from_secs(2);
-/// A range that holds more than half of all data is split early, if it is so much at least. What grows at one end only is so
-/// split each time that the data has doubled.
+/// The minimum size in bytes for the early split of a range that holds more than half of all data. A key
+/// space that grows at only one end is therefore split each time the data doubles.
 const NOTICEABLE: u64 = 4 << 10;
-/// In a cluster with so many ranges: fewer were asked for, and with more there is enough to spread.
+/// The range counts at which early splits happen. Fewer ranges are an operator's choice, and more are already
+/// enough to spread the load.
 const FEW_RANGES: RangeInclusive<usize> = 8..=64;
-/// Into so many parts.
+/// The number of parts that an early split creates.
 const QUARTERS: u64 = 4;
-/// Between two looks at what is about to happen.
+/// The polling interval while waiting for an election or for sampled requests.
 const SOON: Duration = Duration::from_millis(20);
 
-/// Looks after the ranges that this node leads.
+/// The task that splits the ranges that this node leads.
 pub(crate) struct AutoSplit {
     pub(crate) node: NodeId,
     pub(crate) options: SplitOptions,
@@ -59,43 +62,47 @@ pub(crate) struct AutoSplit {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) splitter: Splitter,
     pub(crate) known: Mutex<BTreeMap<GroupId, Known>>,
-    /// Whether ranges are split early: not in clusters that began before this was so.
+    /// Whether ranges are split early. It is `false` in clusters founded by a version without early splits.
     pub(crate) spreads: bool,
 }
 
-/// What is remembered of a range from one look to the next.
+/// The state that is kept for a range between two checks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
     hot_since: Option<Instant>,
     rests_until: Option<Instant>,
-    /// Why it is not split, though it should be; empty: it should not, or nobody tried yet.
+    /// The reason why a necessary split has not happened. Empty if no split is needed or none has been
+    /// attempted.
     obstacle: String,
 }
 
-/// Why a range should be split.
+/// The reason why a range should be split.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Need {
-    /// It has so many bytes.
+    /// The range exceeds the size limit. Holds its size in bytes.
     Size(u64),
-    /// It takes so many requests per second.
+    /// The range exceeds the request limit. Holds its requests per second.
     Load(f64),
-    /// It has most of all bytes: so many.
+    /// The range holds more than half of all data. Holds its size in bytes.
     Share(u64),
 }
 
-/// Finds the ranges that splits make.
+/// Detects the ranges that splits create.
 #[derive(Debug, Default)]
 struct NewRanges {
-    /// As of the last look.
+    /// The ranges that existed at the previous check, or `None` before the first check.
     known: Option<BTreeSet<GroupId>>,
-    /// New since the first look, and nobody is known to lead them yet.
+    /// The ranges that appeared after the first check and have no known leader yet.
     waiting: BTreeSet<GroupId>,
 }
 
 impl NewRanges {
-    /// Ranges that there were not before, and that are led here now, if the one that they were part of is led here, too: another node's
-    /// parts are its own to hand over, and this one may have got some from there. `ranges` are all, in the order of their keys; `led` has
-    /// those whose leader is known, and whether it is here.
+    /// Returns the new ranges that this node leads, if it also leads the range that they were split from.
+    /// Other new ranges are excluded, because the parent's leader distributes them and may just have
+    /// transferred them here.
+    ///
+    /// `ranges` lists all ranges in key order. `led` has each range with a known leader, and whether that is
+    /// this node.
     fn look(&mut self, ranges: Vec<GroupId>, led: &BTreeMap<GroupId, bool>) -> Vec<GroupId> {
         let all: BTreeSet<GroupId> = ranges.iter().copied().collect();
         if let Some(before) = &self.known {
@@ -117,7 +124,7 @@ impl NewRanges {
     }
 }
 
-/// What was in the way.
+/// The reason why a split failed, classified by whether it is temporary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum Obstacle {
     #[error("{0}")]
@@ -147,7 +154,8 @@ impl Known {
         large.map(Need::Size).or(load)
     }
 
-    /// The same for a range that may hold most of all bytes.
+    /// Returns `Need::Share` if the range's `bytes` are more than half of `all`, unless it is tiny or in a
+    /// cooldown.
     fn share(&self, bytes: u64, all: u64, now: Instant) -> Option<Need> {
         let is_most = bytes >= NOTICEABLE && bytes > all / 2;
         (is_most && self.rests_until <= Some(now)).then_some(Need::Share(bytes))
@@ -155,7 +163,7 @@ impl Known {
 }
 
 impl AutoSplit {
-    /// Runs until it is dropped.
+    /// Checks and splits ranges once per interval, until the future is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(LOOK);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -173,7 +181,8 @@ impl AutoSplit {
         }
     }
 
-    /// Why a range is not split, though it should be; empty: it should not, or nobody tried yet.
+    /// Returns the reason why a necessary split of `group` has not happened. The text is empty if no split is
+    /// needed or none has been attempted.
     pub(crate) fn obstacle(&self, group: GroupId) -> String {
         let known = self.known();
         known
@@ -182,7 +191,7 @@ impl AutoSplit {
             .unwrap_or_default()
     }
 
-    /// Carries out an order. One by load needs the leader of the range.
+    /// Carries out a manual split. A split by load works only on the range's leader.
     pub(crate) async fn obey(&self, mut order: Order) -> Result<SplitReport, Rejection> {
         if let (At::Load, Some(range)) = (&order.at, order.range) {
             let key = self.find_half(range, order.until).await?;
@@ -191,12 +200,14 @@ impl AutoSplit {
         self.splitter.run(order).await
     }
 
-    /// The ranges that should be split now. From those that are hot, requests are drawn until the next look.
+    /// Returns the ranges that should be split now. Also samples the requests of hot ranges until the next
+    /// check.
     fn look(&self, now: Instant) -> Vec<(GroupId, Need)> {
         let loads = self.loads.rates();
         let led: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
         let spreads = self.spreads && self.options.bytes > 0 && FEW_RANGES.contains(&self.ranges().len());
-        // Of all ranges with a replica here, whoever leads them. None: one is being counted, as after a split.
+        // Sum the sizes of all ranges with a local replica, on whichever node they are led. The sum is `None`
+        // while any range is being counted, as after a split.
         let data = loads.iter().filter(|(group, _)| **group != GroupId::META);
         let all: Option<u64> = data.map(|(_, load)| load.bytes).sum();
         let all = all.filter(|_| spreads);
@@ -237,30 +248,42 @@ impl AutoSplit {
                 (Rejection::BadRequest(why), Need::Size(_) | Need::Share(_)) if is_as_it_was => {
                     Obstacle::Lasting(why)
                 }
-                (why, _) => Obstacle::Passing(format!("the split did not succeed: {why:?}")),
+                (why, _) => Obstacle::Passing(format!("the split failed: {why:?}")),
             }
         })?;
         Ok(report.after.iter().map(|part| GroupId(part.id)).collect())
     }
 
-    /// The range, unless a split would be refused or make replicas that somebody must catch up with first.
+    /// Returns the range's descriptor, unless a split would be rejected or would create replicas that first
+    /// have to catch up.
     async fn check(&self, group: GroupId, need: Need) -> Result<RangeDescriptor, String> {
-        let range = self.view.of(group).ok_or("it is gone")?;
+        let range = self
+            .view
+            .of(group)
+            .ok_or("the range no longer has a replica on this node")?;
         let parts = match need {
             Need::Size(bytes) => bytes / self.part_bytes(),
             Need::Load(_) => 2,
             Need::Share(_) => QUARTERS,
         };
         if self.splitter.ids.left() < parts * (1 + range.replicas.len() as u64) {
-            return Err("this node has too few ids for new ranges, and the meta group gives none".to_owned());
+            return Err(
+                "this node has too few IDs for new ranges, and is waiting for more from the meta group"
+                    .to_owned(),
+            );
         }
-        let status = self.status(group).await.ok_or("its worker does not answer")?;
+        let status = self
+            .status(group)
+            .await
+            .ok_or("the range's worker did not respond")?;
         let copied = status.peers.iter().any(|peer| peer.sending == Sending::Snapshot);
         if status.membership.is_joint() || copied {
-            return Err("its replicas are being changed, or one gets a snapshot".to_owned());
+            return Err(
+                "the range's membership is changing, or a replica is receiving a snapshot".to_owned(),
+            );
         }
         if matches!(need, Need::Share(_)) && status.membership.voters.len() < 2 {
-            return Err("no other node could lead a part of it".to_owned());
+            return Err("the range has only one voter, so no other node could lead a part of it".to_owned());
         }
         Ok(range)
     }
@@ -280,13 +303,14 @@ impl AutoSplit {
             Need::Share(size) => (
                 SplitWhy::Size,
                 format!("{size} bytes"),
-                "it holds most of all data, and other nodes can lead parts of it".to_owned(),
+                "the range holds most of the data, and a split lets other nodes lead parts of it".to_owned(),
             ),
         };
         Reason { why, inputs, text }
     }
 
-    /// What becomes of a range that is too large: parts that may double before they are.
+    /// Returns the target size of the parts of an oversized range. It is half the limit, so each part can
+    /// double before it is split again.
     pub(crate) fn part_bytes(&self) -> u64 {
         match self.options.bytes {
             0 => u64::MAX,
@@ -323,15 +347,18 @@ impl AutoSplit {
         let need = match need {
             Need::Size(bytes) => format!("{bytes} bytes"),
             Need::Load(requests) => format!("{requests:.0} requests per second"),
-            // It need not be.
-            Need::Share(_) => return tracing::debug!(range = group.0, %why, "a range is not split early"),
+            // An early split is optional, so its failure is not recorded as an obstacle.
+            Need::Share(_) => {
+                return tracing::debug!(range = group.0, %why, "skipped the early split of a range");
+            }
         };
         known.obstacle = why.to_string();
-        tracing::info!(range = group.0, need, %why, "a range that should be split is not");
+        tracing::info!(range = group.0, need, %why, "cannot split a range that exceeds a limit");
     }
 
-    /// Parts of a range are led where it was. Each goes to the node that got the fewest so far, this one included: what else a node
-    /// leads may be idle.
+    /// Spreads the leadership of a split's parts, which all start out led by this node. Each goes to the node
+    /// that has received the fewest parts so far, including this one. Other ranges do not count, because they
+    /// may be idle.
     async fn share_out(&self, parts: &[GroupId], counts: &mut BTreeMap<NodeId, usize>) {
         for &part in parts {
             let leader = self.pass_on(part, counts).await.unwrap_or(self.node);
@@ -339,7 +366,8 @@ impl AutoSplit {
         }
     }
 
-    /// Another node leads this range from now on, if one has fewer than this node. None: this node goes on.
+    /// Transfers the leadership of `part` to a node that has received fewer parts than this one, and returns
+    /// that node. Returns `None` if this node remains the leader.
     async fn pass_on(&self, part: GroupId, counts: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
         let until = Instant::now() + STATUS_TIMEOUT * 2;
         let count = |node| counts.get(&node).copied().unwrap_or_default();
@@ -356,17 +384,17 @@ impl AutoSplit {
                     tracing::debug!(
                         range = part.0,
                         to = home.0,
-                        "a part of a split range is handed over"
+                        "transferred the leadership of a new range after a split"
                     );
                     return Some(home);
                 }
-                _ => tokio::time::sleep(SOON).await, // pace: it is about to be elected, and followed
+                _ => tokio::time::sleep(SOON).await, // pace: wait for the election and the followers
             }
         }
         None
     }
 
-    /// How many ranges each node leads.
+    /// Returns the number of ranges that each node leads.
     fn leads(&self) -> BTreeMap<NodeId, usize> {
         let routes = self.view.routes();
         let mut leads = BTreeMap::new();
@@ -379,31 +407,33 @@ impl AutoSplit {
         leads
     }
 
-    /// In the order of their keys.
+    /// Returns all known ranges in key order.
     fn ranges(&self) -> Vec<GroupId> {
         let routes = self.view.routes();
         routes.descriptors().map(|range| range.group).collect()
     }
 
-    /// Where the load of a range falls into halves; draws some requests first if nobody did.
+    /// Returns the key that divides the range's load in half. Samples requests first if there are too few
+    /// samples.
     async fn find_half(&self, group: GroupId, until: Instant) -> Result<Bytes, Rejection> {
         let bad = Rejection::BadRequest;
         let (Some(range), Some(_)) = (self.view.of(group), self.view.leads(group)) else {
             let (id, node) = (group.0, self.node.0);
             let why = format!(
-                "node {node} does not lead range {id}, and only its leader knows its load: `flotilla range show {id}` names it"
+                "node {node} does not lead range {id}, and only the leader knows its load: find the leader \
+                 with `flotilla range show {id}`"
             );
             return Err(bad(why));
         };
         let enough = until.min(Instant::now() + LISTEN);
         self.loads.draw(group, enough + LOOK);
         while self.loads.drawn(group) < ENOUGH && Instant::now() + SOON < enough {
-            tokio::time::sleep(SOON).await; // pace: requests come
+            tokio::time::sleep(SOON).await; // pace: wait for more requests to sample
         }
         halve(range.span(), &self.loads.take_drawn(group)).map_err(|why| {
             let id = group.0;
             bad(format!(
-                "no key divides the load of range {id}: {why}. Split it with `--by size`, or `--at` a key"
+                "no key divides the load of range {id}: {why}. Split it with `--by size` or `--at KEY`"
             ))
         })
     }
@@ -418,7 +448,8 @@ impl AutoSplit {
     }
 }
 
-/// Of the voters elsewhere that follow, the one whose node has the fewest parts, then the one that leads the fewest ranges.
+/// Chooses the transfer target among the other voters that are replicating normally. Prefers the node with
+/// the fewest parts, and then the node that leads the fewest ranges.
 fn successor(
     status: &Status,
     parts: &BTreeMap<NodeId, usize>,

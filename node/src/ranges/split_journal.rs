@@ -1,5 +1,7 @@
-//! Reports splits that were done: to the metrics and the log of this node at once, to the meta group as soon as it can be
-//! reached. Nothing waits for the meta group. When it has no quorum for long, later reports are only in this node's log lines.
+//! Records completed splits in this node's metrics and log, and in the meta group's journal.
+//!
+//! The meta group is updated in the background as soon as it can be reached, so no split waits for it. If it
+//! has no majority for a long time, the queue fills up and later splits appear only in this node's log.
 
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::{Failed, OperationKind, Planned};
@@ -10,30 +12,30 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// News that may wait for the meta group.
+/// The maximum number of split records that are queued for the meta group.
 const WAITING_MAX: usize = 256;
-/// Between two attempts to tell it.
+/// The pause between two attempts to send a record to the meta group.
 const PAUSE: Duration = Duration::from_secs(1);
-/// More new ranges than this are only counted.
+/// The maximum number of new ranges that a record lists by ID. Beyond it, the record gives their count.
 const NAMED_MAX: usize = 8;
 
-/// Why a range is split.
+/// The reason why a range is split.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reason {
     pub(crate) why: SplitWhy,
-    /// What was known.
+    /// The facts that led to the split, such as the range's size.
     pub(crate) inputs: String,
-    /// In words.
+    /// The reason as it is shown to operators.
     pub(crate) text: String,
 }
 
 impl Reason {
-    /// Somebody said so.
+    /// Returns the reason for a split that an operator requested.
     pub(crate) fn by_hand(inputs: &str) -> Reason {
         Reason {
             why: SplitWhy::Order,
             inputs: inputs.to_owned(),
-            text: "an operator's order".to_owned(),
+            text: "requested by an operator".to_owned(),
         }
     }
 
@@ -42,7 +44,7 @@ impl Reason {
     }
 }
 
-/// Takes news. Cheap to clone.
+/// A handle for recording splits. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SplitJournal {
     node: NodeId,
@@ -50,7 +52,7 @@ pub(crate) struct SplitJournal {
     news: mpsc::Sender<(Planned, String)>,
 }
 
-/// Tells the meta group.
+/// The task that sends queued split records to the meta group.
 pub(crate) struct JournalWriter {
     client: MetaClient,
     news: mpsc::Receiver<(Planned, String)>,
@@ -71,7 +73,7 @@ impl SplitJournal {
         (journal, JournalWriter { client, news })
     }
 
-    /// These ranges are in the place of the one.
+    /// Records that `range` was split into `parts`.
     pub(crate) fn note(&self, range: &RangeDescriptor, parts: &[RangeDescriptor], reason: &Reason) {
         self.metrics.ranges.splits[reason.why as usize].inc_by(parts.len() as u64 - 1);
         let became = named(parts);
@@ -85,7 +87,7 @@ impl SplitJournal {
             inputs: reason.inputs.clone(),
             reason: reason.text.clone(),
         };
-        // Full: it is in the log.
+        // If the queue is full, the split is recorded only in the log line above.
         let _ = self.news.try_send((planned, became));
     }
 }
@@ -95,18 +97,18 @@ fn named(parts: &[RangeDescriptor]) -> String {
     let ids: Vec<String> = new.iter().map(|part| part.group.0.to_string()).collect();
     match &ids[..] {
         [one] => format!("the right part is range {one}"),
-        ids if ids.len() <= NAMED_MAX => format!("the parts right of it are ranges {}", ids.join(", ")),
-        ids => format!("{} new ranges right of it, from {} on", ids.len(), ids[0]),
+        ids if ids.len() <= NAMED_MAX => format!("the new ranges are {}", ids.join(", ")),
+        ids => format!("{} new ranges, starting with range {}", ids.len(), ids[0]),
     }
 }
 
 impl JournalWriter {
-    /// Runs until nobody has news any more.
+    /// Sends records until every [`SplitJournal`] handle has been dropped.
     pub(crate) async fn run(mut self) {
         while let Some((planned, became)) = self.news.recv().await {
             while let Err(why) = self.client.record(planned.clone(), became.clone()).await {
                 let GroupId(range) = planned.group;
-                tracing::debug!(range, %why, "the meta group did not write down a split");
+                tracing::debug!(range, %why, "cannot record a split in the meta group");
                 if matches!(why, Failed::Refused(_)) {
                     break;
                 }

@@ -1,5 +1,8 @@
-//! Lets other nodes lead while this one should not: its disk is nearly full or slow, its checkpoints fall behind, its clock is wrong,
-//! or an operator wants it to stop. It goes on following. What no other node can take over it leads on.
+//! Transfers leadership away from this node while it should not lead.
+//!
+//! That is the case while its disk is nearly full or slow, its checkpoints fall behind, its clock is wrong,
+//! or an operator drains or decommissions it. The node remains a follower, and keeps leading the ranges that
+//! no other node can take over.
 
 use crate::cluster::fitness::{Condition, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
@@ -21,16 +24,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// How often to look.
+/// The interval between two checks of this node's condition.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Who was heard so lately can lead.
+/// A node is considered for leadership only if its last heartbeat is more recent than this.
 const FRESH: Duration = Duration::from_secs(5);
-/// After so many looks, the groups that came meanwhile are told to let others lead.
+/// The campaign delay is set again after this many checks, so that it also covers newly created replicas.
 const REMIND: u32 = 10;
-/// Leaders that are asked for at a time.
+/// The maximum number of leadership transfers in flight.
 const AT_ONCE: usize = 64;
 
-/// Looks whether this node should lead.
+/// The task that checks whether this node should lead, and transfers its leaderships if not.
 pub(crate) struct StepAside {
     pub(crate) node: NodeId,
     pub(crate) view: View,
@@ -41,12 +44,12 @@ pub(crate) struct StepAside {
     pub(crate) turns: Arc<Turns>,
     pub(crate) node_list: watch::Receiver<NodeList>,
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
-    /// How much longer than others it waits meanwhile before it wants to lead.
+    /// The extra time that local replicas wait before they campaign, while this node should not lead.
     pub(crate) delay: Duration,
 }
 
 impl StepAside {
-    /// Runs until it is dropped.
+    /// Checks this node's condition once per interval, until the future is dropped.
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -80,7 +83,7 @@ impl StepAside {
         self.fitness.set(Fault::FullDisk, stats.space != Space::Ample);
         let is_behind = backlog.look(stats.checkpoints, self.turns.refused_as_full());
         if self.fitness.set(Fault::Backlog, is_behind) && is_behind {
-            store.want_checkpoint(); // only that ends it, and without writes none may be due
+            store.want_checkpoint(); // only a checkpoint clears the fault, and without writes none may be due
         }
     }
 
@@ -96,7 +99,7 @@ impl StepAside {
         self.fitness.set(Fault::SlowDisk, is_slow && !is_other);
     }
 
-    /// How the nodes do that were heard a moment ago.
+    /// Returns the condition of each node with a recent heartbeat.
     fn heard(&self) -> impl Iterator<Item = (NodeId, Condition)> {
         let heartbeats = self.heartbeats.borrow();
         let fresh = heartbeats
@@ -106,11 +109,11 @@ impl StepAside {
         heard.into_iter()
     }
 
-    /// Why this node should lead nothing, if it should not.
+    /// Returns the reason why this node should lead no range, if there is one.
     fn reason(&self) -> Option<String> {
         match self.state_of(self.node) {
             Some(NodeState::Draining) => Some("it is being drained".to_owned()),
-            Some(NodeState::Leaving | NodeState::Left) => Some("it leaves the cluster".to_owned()),
+            Some(NodeState::Leaving | NodeState::Left) => Some("it is leaving the cluster".to_owned()),
             _ => Some(described(self.fitness.condition().faults)).filter(|why| !why.is_empty()),
         }
     }
@@ -126,12 +129,16 @@ impl StepAside {
     fn tell(&self, why: Option<&str>) {
         let node = self.node.0;
         match why {
-            Some(why) => tracing::warn!(node, why, "this node lets others lead"),
-            None => tracing::info!(node, "this node may lead again"),
+            Some(why) => tracing::warn!(
+                node,
+                why,
+                "this node is transferring its leaderships to other nodes"
+            ),
+            None => tracing::info!(node, "this node can lead ranges again"),
         }
     }
 
-    /// Nodes that were heard a moment ago, and have no reason to lead nothing.
+    /// Returns the joined nodes that have a recent heartbeat and report no fault.
     fn others(&self) -> BTreeSet<NodeId> {
         let fit = self.heard().filter(|(_, condition)| condition.faults == 0);
         fit.map(|(node, _)| node)
@@ -139,7 +146,8 @@ impl StepAside {
             .collect()
     }
 
-    /// If a group's next leader does not take over, this node goes on, and asks again.
+    /// Tries to transfer each group that this node leads to a healthy node. If a transfer fails, this node
+    /// keeps leading and retries at the next check.
     async fn hand_over(&self) {
         let others = self.others();
         let mut asked = JoinSet::new();
@@ -165,7 +173,10 @@ impl StepAside {
     }
 }
 
-/// One slow disk at a time: the others need somebody to lead. Two that gave way to each other would come and go together for ever.
+/// Returns `true` if a node with a lower ID already reports a slow disk.
+///
+/// Only one node at a time steps aside for a slow disk, because some nodes must lead. The IDs break the tie,
+/// or two nodes would step aside and return together forever.
 fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) -> bool {
     heard.any(|(other, condition)| other < node && condition.faults & Fault::SlowDisk as u8 != 0)
 }

@@ -1,5 +1,5 @@
-//! Two periodic tasks: one finds the leaders of ranges that this node does not know, and the other measures
-//! the load of its ranges. Each runs until it is dropped.
+//! Two periodic tasks: one finds the range leaders that this node does not know, and the other measures the
+//! load of its ranges. Each runs until it is dropped.
 
 use crate::apply::{Audits, Loads};
 use crate::kv::Query;
@@ -10,15 +10,15 @@ use multiraft::{GroupId, NodeId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often to look for leaders that are not known.
+/// The interval between two searches for unknown leaders.
 const LOCATE_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the use of ranges is looked at.
+/// The interval between two samples of the ranges' load.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Finds the leaders of ranges that have no replica here, or a barred one, so that this node can tell who they are: a
-/// request that is answered leaves its leader's name in the routes.
+/// Finds the leaders of ranges that have no local replica or a quarantined one, so that this node can report
+/// them. It sends each such range an empty read, and the response records the leader in the route table.
 pub(crate) async fn locate(view: &View, node: NodeId, audits: &Audits, service: &Arc<dyn Service>) {
-    let payload = Query::Exists { keys: Vec::new() }.encode(); // costs nothing
+    let payload = Query::Exists { keys: Vec::new() }.encode(); // reads no keys
     let mut interval = every(LOCATE_INTERVAL);
     loop {
         interval.tick().await;
@@ -29,7 +29,7 @@ pub(crate) async fn locate(view: &View, node: NodeId, audits: &Audits, service: 
                 payload: payload.clone(),
                 timeout: LOCATE_INTERVAL,
             };
-            // Without an answer the next look asks again.
+            // If there is no response, the next round retries.
             let _ = ask(service, request).await;
         }
     }
@@ -44,7 +44,7 @@ fn unknown(routes: &Routes, node: NodeId, audits: &Audits) -> Vec<GroupId> {
     unknown.map(|range| range.group).collect()
 }
 
-/// Keeps the rates of the ranges' use up to date.
+/// Keeps the request rates of the local ranges up to date.
 pub(crate) async fn sample(loads: &Loads) {
     let mut interval = every(SAMPLE_INTERVAL);
     loop {

@@ -1,5 +1,7 @@
-//! Puts the picture together: the map and what is under way from the meta group, who is there from heartbeats, how much ranges are used
-//! from their leaders.
+//! Collects the cluster state from which placement is planned.
+//!
+//! The range map and the running operations come from the meta group, the nodes' health from links and
+//! heartbeats, and the load of each range from its leader.
 
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::{self, UsageSource};
@@ -16,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use transport_quic::Transport;
 
-/// Where the picture comes from.
+/// Collects the cluster state from the meta group and the other nodes.
 pub(crate) struct Gatherer {
     pub(crate) node: NodeId,
     pub(crate) client: MetaClient,
@@ -24,17 +26,18 @@ pub(crate) struct Gatherer {
     pub(crate) transport: Weak<Transport>,
     pub(crate) usage: UsageSource,
     pub(crate) fitness: Arc<fitness::Fitness>,
-    /// When this process began: who was not heard since is silent for no longer.
+    /// The time at which this process started. A node that has sent no heartbeat counts as silent since then.
     pub(crate) started: Instant,
     pub(crate) dead_after: Duration,
-    /// How much ranges are used, as it was told over the last minutes: a leader that does not answer once has not lost its load.
+    /// The average load of each range over the last minutes. Averaging keeps a range from looking idle when
+    /// its leader misses one response.
     pub(crate) usual: Mutex<BTreeMap<u64, AverageUsage>>,
-    /// The map as it was read last, and its version.
+    /// The version and contents of the range map as it was last read.
     pub(crate) map: Mutex<(u64, Arc<Vec<KnownRange>>)>,
 }
 
 impl Gatherer {
-    /// The picture as it is now.
+    /// Collects and returns the current cluster state.
     pub(crate) async fn cluster_state(&self) -> Result<ClusterState, Failed> {
         let client = &self.client;
         let (overview, placement, maintenance) =
@@ -59,7 +62,7 @@ impl Gatherer {
         Ok(cluster_state)
     }
 
-    /// The map, which is read only when it has changed.
+    /// Returns the range map. Reads it from the meta group only if `version` differs from the cached one.
     async fn map(&self, version: u64) -> Result<Arc<Vec<KnownRange>>, Failed> {
         let (known, map) = self.map.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if known == version && version > 0 {
@@ -79,7 +82,8 @@ impl Gatherer {
     fn node_of(&self, record: NodeRecord) -> Node {
         let id = record.member.node;
         let heard = self.heartbeats.borrow().get(&id).copied();
-        // The link says it sooner than a heartbeat after a restart, and also of an older version, which answers none.
+        // The link shows that a node is up sooner than a heartbeat does after a restart. It also covers older
+        // versions, which do not answer heartbeats.
         let is_linked = || {
             self.transport
                 .upgrade()
@@ -105,7 +109,8 @@ impl Gatherer {
         }
     }
 
-    /// Whoever another node still hears is not dead: then only this node does not reach it.
+    /// Changes a dead node's health to silent if another node still has a link to it, because then only this
+    /// node cannot reach it.
     async fn doubt_deaths(&self, nodes: &mut BTreeMap<u64, Node>) {
         let dead = |node: &Node| node.health == Health::Dead && node.state.serves();
         let Some(transport) = self.transport.upgrade() else {

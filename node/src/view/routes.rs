@@ -1,5 +1,8 @@
-//! The route table: which group serves a key, where its replicas live, and who leads it as far as is known. Read on every
-//! request, swapped whole when something is learned of ranges; who leads a group is changed in place, and survives the swap.
+//! The route table, which maps each key to its group, and each group to its replicas' nodes and last known
+//! leader.
+//!
+//! Every request reads the table. When a descriptor changes, the whole table is replaced with an updated
+//! copy. A group's leader is updated in place, and is shared with those copies.
 
 use crate::meta::descriptor::RangeDescriptor;
 use crate::service::RangeRoute;
@@ -10,17 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// No node has this id.
+/// The placeholder for an unknown leader. No node has this ID.
 const NOBODY: u64 = 0;
 
-/// All ranges that are known, by key and by group. What is known may be old and have gaps: a node that is asked for a
-/// key that it does not hold says so, and what it knows.
+/// All known ranges, indexed by key and by group.
+///
+/// The table may be stale and have gaps. A node that receives a request for a key that it does not hold
+/// responds with the descriptors that it knows, which correct the table.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     ranges: Ranges<Arc<Route>>,
-    /// Those without keys (the meta group's) too.
+    /// The routes by group, including the meta group, which has no keys.
     groups: BTreeMap<GroupId, Arc<Route>>,
-    /// Bumped when another range holds some key.
+    /// A counter that increases whenever any key moves to another range.
     layout: u64,
 }
 
@@ -28,19 +33,19 @@ pub struct Routes {
 struct Route {
     descriptor: RangeDescriptor,
     nodes: Vec<NodeId>,
-    /// Shared with later descriptors of the same group.
+    /// The ID of the leader's node, or `NOBODY`. Shared with later routes of the same group.
     leader: Arc<AtomicU64>,
 }
 
 impl Routes {
-    /// Routes over these ranges.
+    /// Creates a route table from these descriptors.
     pub fn new(descriptors: &[RangeDescriptor]) -> Routes {
         let mut routes = Routes::default();
         routes.merge(descriptors);
         routes
     }
 
-    /// The routes after these descriptors were heard of; None: there is nothing new in them.
+    /// Returns a copy of the table that includes `descriptors`, or `None` if they contain nothing new.
     pub fn learned(&self, descriptors: &[RangeDescriptor]) -> Option<Routes> {
         if descriptors.iter().all(|range| self.knows(range)) {
             return None;
@@ -69,30 +74,31 @@ impl Routes {
         routes
     }
 
-    /// The group that serves this key as far as is known, and the generation of its range. In a gap: a neighbour, which
-    /// will know better. None: no range at all is known.
+    /// Returns the group that is believed to serve `key`, and its generation. For a key in a gap, returns a
+    /// neighbour, which can redirect the request. Returns `None` if no range is known.
     pub fn of_key(&self, key: &[u8]) -> Option<(GroupId, u64)> {
         let (_, piece) = self.ranges.nearest(key)?;
         Some((GroupId(piece.id), piece.generation))
     }
 
-    /// The group of [`Routes::of_key`]; the meta group when nothing is known.
+    /// Returns the group that [`Routes::of_key`] finds, or the meta group if no range is known.
     pub fn group_of(&self, key: &[u8]) -> GroupId {
         self.of_key(key).map_or(GroupId::META, |(group, _)| group)
     }
 
-    /// Changes when keys belong to other groups than before.
+    /// Returns a counter that changes whenever any key moves to another group.
     pub fn layout(&self) -> u64 {
         self.layout
     }
 
-    /// All descriptors in key order, as they were learned: some may be old, and overlap.
+    /// Returns all descriptors in key order. They are returned as they were learned, so some may be stale and
+    /// overlap.
     pub fn descriptors(&self) -> impl Iterator<Item = &RangeDescriptor> {
         self.ranges.iter().map(|piece| &piece.about.descriptor)
     }
 
-    /// The descriptors of a group and of those right of it, no more than `limits::MOVED_RANGES_MAX`: a split's children
-    /// lie there.
+    /// Returns the descriptors of `group` and the ranges to its right, up to [`MOVED_RANGES_MAX`]. The
+    /// children of a split are among those ranges.
     pub fn around(&self, group: GroupId) -> Vec<&RangeDescriptor> {
         let place = self.ranges.place_of(group.0);
         let pieces = place.map_or(&[][..], |place| self.ranges.from(place));
@@ -100,7 +106,7 @@ impl Routes {
         some.map(|piece| &piece.about.descriptor).collect()
     }
 
-    /// Who leads the group, as far as is known here.
+    /// Returns the last known leader of `group`.
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
         let leader = self.groups.get(&group)?.leader.load(Ordering::Relaxed);
         (leader != NOBODY).then_some(NodeId(leader))
@@ -111,13 +117,13 @@ impl Routes {
         self.groups.get(&group).map(|route| &route.descriptor)
     }
 
-    /// Where the group's replicas live, in replica order; empty for an unknown group.
+    /// Returns the nodes that host the group's replicas, ordered by replica ID. Empty for an unknown group.
     pub fn nodes(&self, group: GroupId) -> &[NodeId] {
         self.groups.get(&group).map_or(&[], |route| &route.nodes)
     }
 
-    /// How many followers have a write for certain once it is answered, whichever range that is. A replica that is being added
-    /// may not count for the majority yet.
+    /// Returns the number of followers that are certain to have an acknowledged write, in any range. The
+    /// count allows for a replica that is being added and does not count towards the majority yet.
     pub fn certain_followers(&self) -> usize {
         let followers = self
             .ranges
@@ -126,7 +132,8 @@ impl Routes {
         followers.min().unwrap_or(0)
     }
 
-    /// This node leads the group, or nobody: an answer, a refusal or the replica here said so.
+    /// Records the group's leader, or that none is known, according to a response, a refusal or the local
+    /// replica.
     pub fn learn_leader(&self, group: GroupId, leader: Option<NodeId>) {
         if let Some(route) = self.groups.get(&group) {
             let leader = leader.map_or(NOBODY, |node| node.0);
@@ -134,7 +141,8 @@ impl Routes {
         }
     }
 
-    /// This node does not lead the group, and named nobody else.
+    /// Clears the group's leader if it is `not_leader`. Called when that node denies leading and names no
+    /// other leader.
     pub fn forget_leader(&self, group: GroupId, not_leader: NodeId) {
         if let Some(route) = self.groups.get(&group) {
             let _ = route
@@ -143,8 +151,8 @@ impl Routes {
         }
     }
 
-    /// The whole key space in key order, each key with the group of [`Routes::group_of`]: a gap counts as its
-    /// neighbour's.
+    /// Returns spans that cover the whole key space in key order, each with the group that
+    /// [`Routes::group_of`] returns for its keys. A gap is assigned to its neighbour.
     pub fn tiles(&self) -> Vec<RangeRoute> {
         let starts = self.ranges.iter().skip(1).map(|piece| Some(piece.start.clone()));
         let ends = starts.chain([None]);
@@ -170,7 +178,7 @@ impl Routes {
         known.is_some_and(|known| known.descriptor.generation >= range.generation)
     }
 
-    /// True if there was anything new.
+    /// Adds `descriptors` to the table. Returns `true` if anything changed.
     fn merge(&mut self, descriptors: &[RangeDescriptor]) -> bool {
         let mut changed = false;
         for range in descriptors.iter().filter(|range| !range.span().is_empty()) {
@@ -209,15 +217,16 @@ impl Routes {
         true
     }
 
-    /// Forgets the groups whose keys all belong to others now.
+    /// Removes the groups whose keys all belong to other ranges.
     fn forget_overlapped(&mut self) {
         let left: BTreeSet<u64> = self.ranges.iter().map(|piece| piece.id).collect();
         self.groups
             .retain(|group, route| route.descriptor.span().is_empty() || left.contains(&group.0));
     }
 
-    /// Who led the group until now; of a new one, who led the range that held its first key, if there is a replica:
-    /// the leader of a range that was split campaigns for its children.
+    /// Returns the leader cell for a range's route. A known group keeps its cell. A new group starts with the
+    /// leader of the range that held its first key, if that node hosts a replica, because a parent's leader
+    /// campaigns for the children of a split.
     fn hint(&self, range: &RangeDescriptor) -> Arc<AtomicU64> {
         if let Some(route) = self.groups.get(&range.group) {
             return route.leader.clone();
@@ -240,7 +249,7 @@ impl Route {
     }
 }
 
-/// Descriptors that travel with the news that a key is served elsewhere.
+/// The maximum number of descriptors in a response that redirects a key to another range.
 pub const MOVED_RANGES_MAX: usize = 16;
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl FrozenRange {
 /// The frozen ranges and removed replicas of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stuck {
-    /// See [`View::frozen_ranges`].
+    /// The node's frozen ranges, as [`View::frozen_ranges`] returns them.
     pub frozen: Vec<FrozenRange>,
     /// The range IDs of [`View::removed_replicas`].
     pub removed: Vec<u64>,
@@ -82,13 +82,14 @@ impl View {
 
 fn is_removed(local: &RangeDescriptor, node: NodeId, routes: &Routes) -> bool {
     let Some(current) = routes.descriptor(local.group) else {
-        // A range keeps its first key for life, so it is over only if a newer range holds that key.
+        // A range's start key never changes, so the range was merged away only if a newer range holds that
+        // key.
         let holder = routes.descriptor(routes.group_of(&local.start));
         return holder.is_some_and(|holder| holder.span().contains(&local.start));
     };
     let is_member = match local.replica_on(node) {
         Some(replica) => current.replicas.contains_key(&replica),
-        None => current.replica_on(node).is_some(), // its snapshot is from before it was added
+        None => current.replica_on(node).is_some(), // its snapshot predates its addition
     };
     current.generation > local.generation && !is_member
 }

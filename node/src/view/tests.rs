@@ -1,4 +1,4 @@
-//! One view, as workers and listeners use it.
+//! Tests of [`View`], as workers and listeners use it.
 
 use super::*;
 use bytes::Bytes;
@@ -86,13 +86,16 @@ fn a_frozen_range_is_in_nobodys_way_once_its_neighbour_has_its_keys() {
     view.freeze(GroupId(3), Some(GroupId(2)));
     assert!(
         !view.fits(&span(2, "", None)),
-        "what was so before a split says nothing"
+        "a descriptor from before a split does not prove a merge"
     );
     let child = RangeDescriptor {
         generation: 2,
         ..span(4, "t", None)
     };
-    assert!(!view.fits(&child), "it may have gone on and split, and lag here");
+    assert!(
+        !view.fits(&child),
+        "the range may have thawed and split while this replica lags"
+    );
     let successor = RangeDescriptor {
         group: GroupId(5),
         ..absorbed.clone()
@@ -211,7 +214,11 @@ fn a_leader_is_named_as_soon_as_its_home_is_known_and_forgotten_with_its_group()
     let view = View::default();
     view.note(&on(&[(11, 1)]));
     view.note_leaders(&led_by(Some(40), false));
-    assert_eq!(view.known_leaders(), (0, 1), "who is 40?");
+    assert_eq!(
+        view.known_leaders(),
+        (0, 1),
+        "the node of replica 40 is not known yet"
+    );
     view.note(&on(&[(11, 1), (40, 4)]));
     assert_eq!(view.led()[&GroupId(2)].by, Some(NodeId(4)));
     view.note_leaders(&ended());
