@@ -1,5 +1,5 @@
-//! What this node can tell about itself and the cluster: to the command line, the page and the metrics. Also passes on orders to split,
-//! and receives nodes that join.
+//! Reports the state of this node and of the cluster to the command line, the status page and the metrics. It
+//! also handles admin requests, split requests and join requests.
 
 mod heat;
 pub(crate) mod history;
@@ -54,20 +54,21 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use transport_quic::Transport;
 
-/// This node's view.
+/// The handles to all parts of this node that administration needs. Implements `Admin` for the native
+/// gateway.
 pub(crate) struct Overview {
     pub(crate) node: NodeId,
     pub(crate) cluster: String,
-    /// What all nodes of the cluster introduce themselves with.
+    /// The checksum that identifies the cluster in the hello of every node.
     pub(crate) origin: u32,
-    /// Where the nodes were when this one heard last.
+    /// The node's `cluster.json`, which holds the last known addresses of the nodes.
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) meta: MetaClient,
-    /// All nodes, as the meta group told last.
+    /// The latest node list from the meta group.
     pub(crate) node_list: watch::Receiver<NodeList>,
-    /// What it wants moved, and by which rules.
+    /// The latest running operations and placement rules from the meta group.
     pub(crate) placement: watch::Receiver<Option<Placement>>,
-    /// Ids for new groups and replicas, given to nobody else.
+    /// This node's exclusive supply of IDs for new groups and replicas.
     pub(crate) ids: Arc<Ids>,
     pub(crate) rafts: Rafts,
     pub(crate) loads: Arc<Loads>,
@@ -87,12 +88,12 @@ pub(crate) struct Overview {
     pub(crate) options: NodeOptions,
     pub(crate) history: Mutex<History>,
     pub(crate) started: Instant,
-    /// Where what takes a while is waited for.
+    /// The runtime on which slow admin work is spawned.
     pub(crate) runtime: Handle,
 }
 
 impl Overview {
-    /// Without what only its worker knows.
+    /// Returns the row of `range` without the fields that only its worker knows.
     fn range_row(&self, range: &RangeDescriptor) -> RangeRow {
         RangeRow {
             id: range.group.0,
@@ -105,12 +106,13 @@ impl Overview {
         }
     }
 
-    /// All ranges in key order, as far as this node knows them.
+    /// Returns all ranges that this node knows, in key order.
     fn known_ranges(&self) -> Vec<RangeDescriptor> {
         self.view.routes().descriptors().cloned().collect()
     }
 
-    /// Every node that has not left, with what it last said of itself if the meta group was heard.
+    /// Returns every node that has not left. Until the meta group has responded, only their IDs and addresses
+    /// are known.
     fn members(&self) -> Vec<Member> {
         if let Some(news) = &self.node_list.borrow().news {
             let there = news.nodes.iter().filter(|node| node.state != NodeState::Left);
@@ -123,7 +125,8 @@ impl Overview {
             .collect()
     }
 
-    /// Of a range without a replica here only its last leader is known, which may be down by now.
+    /// Returns the leader of `range`. Without a local replica only the last leader is known, so it is
+    /// returned only if it is reachable.
     fn leader(&self, range: &RangeDescriptor) -> Option<NodeId> {
         let is_here = range.replica_on(self.node).is_some();
         let leader = self.view.leader(range.group);
@@ -164,7 +167,7 @@ impl Admin for Overview {
 
     fn ranges(&self, done: Done) {
         let barred = self.audits.barred();
-        // All are asked before the first is waited for.
+        // Request all statuses before waiting for the first one.
         let ranges = self.known_ranges();
         let asked = ranges.iter().map(|range| {
             let here = range
@@ -200,7 +203,8 @@ impl Admin for Overview {
         });
     }
 
-    /// Asks no worker: every client of a pool asks this every second.
+    /// Returns the routes without querying any worker, because every pooled client requests them once a
+    /// second.
     fn routes(&self, with_ranges: bool) -> Routes {
         let row = |range: &RangeDescriptor| RouteRow {
             start: range.start.to_vec(),
@@ -223,7 +227,7 @@ impl Admin for Overview {
         self.runtime.spawn(async move {
             let reception = join::receive(&meta, &cluster_file, (node, origin), caller, &newcomer).await;
             if let (Reception::Welcome(welcome), Some(transport)) = (&reception, transport.upgrade()) {
-                // The others hear of it from the meta group; this one need not wait.
+                // Add the new peer at once. The other nodes learn of it from the meta group.
                 let newcomer = welcome.nodes.iter().find(|node| Some(node.member.node) == caller);
                 newcomer.into_iter().for_each(|node| {
                     transport.set_peer(node.member.node, node.member.addresses.quic.clone())
@@ -272,7 +276,7 @@ impl Admin for Overview {
                     Response::Picture(cluster_state.encode())
                 }
                 Err(Failed::Refused(Refused::Undecodable)) => {
-                    let why = "the meta group is led by a node of an older version: upgrade all nodes first";
+                    let why = "the leader of the meta group runs an older version; upgrade all nodes first";
                     Response::Rejected(Rejection::BadRequest(why.to_owned()))
                 }
                 Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
@@ -356,7 +360,7 @@ impl Admin for Overview {
     }
 }
 
-/// What an operator wants, if it is a split at all.
+/// Converts an operator's split request into an `Order`. Rejects it if its arguments do not describe a split.
 fn order_of(order: SplitOrder, part_bytes: u64, until: Instant) -> Result<Order, Rejection> {
     let SplitOrder {
         range,
@@ -377,7 +381,8 @@ fn order_of(order: SplitOrder, part_bytes: u64, until: Instant) -> Result<Order,
         (None, Some(SplitBy::Size), Some(_)) if keys.is_empty() => (At::Bytes(part_bytes), "by size"),
         (None, Some(SplitBy::Load), Some(_)) if keys.is_empty() => (At::Load, "by load"),
         _ => {
-            let why = "a split needs keys, or a range and either a number of parts from 2 to 256 or what to split it by";
+            let why = "invalid split request: give either keys, or a range with a number of parts (2 to \
+                 256) or a criterion (size or load)";
             return Err(Rejection::BadRequest(why.to_owned()));
         }
     };

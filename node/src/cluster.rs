@@ -1,5 +1,9 @@
-//! How a node belongs to its cluster: how a cluster begins, how nodes join it, which process is accepted as which node, and what
-//! nodes tell each other without the meta group.
+//! Cluster membership from the point of view of one node.
+//!
+//! These modules found a cluster (`founder`, `bootstrap`), join one (`join`), and decide which process is
+//! accepted as which node (`admission`, `disk_history`). They also hold the exchanges between nodes that must
+//! work without the meta group (`heartbeats`, `gossip`, `usage`) and the comparison of wall clocks
+//! (`clocks`). `cluster_file` stores the results in `cluster.json`.
 
 mod addresses;
 pub(crate) mod admission;
@@ -26,10 +30,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use transport_quic::{LinkState, Transport};
 
-/// How long another node may take to answer what costs it nothing.
+/// The timeout for a call that another node can answer without significant work.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The other nodes that are linked to this one now.
+/// Returns the nodes whose link to this node is currently up.
 pub(crate) fn live_peers(transport: &Transport) -> BTreeSet<NodeId> {
     let links = transport.links().into_iter();
     links

@@ -1,18 +1,23 @@
-//! The only place that chooses a node for a request, forwards it, and sends it again after a refusal. Answers each ticket exactly once.
+//! Routes requests to the leaders of their groups, and retries them after refusals. Each ticket is answered
+//! exactly once.
 //!
-//! A request goes straight into the inbox of this node's worker when this node leads its group, as far as is known, and otherwise
-//! to the node that does. A write is sent again only after a definite refusal; if its link or leader was lost after hand-over, it
-//! is `Unknown`. A read is also sent again when its outcome is unknown. Only the node that received a request from its
-//! client chooses where it goes. Each forwarded request is a call of its own; the transport writes waiting calls in one go. If they
-//! were one request, all would wait for the slowest group.
+//! If this node is the known leader of a request's group, the request goes straight into the worker's inbox.
+//! Otherwise it is forwarded to the leader. Only the node that received a request from its client chooses the
+//! destination. Each forwarded request is a separate call, and the transport batches the calls that are
+//! waiting. If they were combined into one request, all would wait for the slowest group.
 //!
-//! **Failures.** `fence.rs` keeps a write of unknown outcome from taking effect after a later one. `overdue.rs` and `reach.rs`
-//! notice a silent leader and find its successor. `relay.rs` reaches a leader through another node when the direct link is cut.
+//! **Retries.** A write is retried only after a definite refusal. If its link or leader is lost after it was
+//! sent, its outcome is `Unknown`. A read is also retried when its outcome is unknown.
 //!
-//! **Ranges that change.** A replica that does not hold a key answers `WrongRange` and nothing more. The node that answers a
-//! forwarded request adds the descriptors that it knows: of the group and of those right of it, where a split's children lie.
-//! (Replicas of this node tell its routes before their answers leave.) With that, the request is sent on, at once or, when there
-//! was nothing new in it, after a wait. Callers never see it.
+//! **Failures.** `fence.rs` keeps a write of unknown outcome from taking effect after a later one.
+//! `overdue.rs` and `reach.rs` detect a silent leader and find its successor. `relay.rs` reaches a leader
+//! through another node when the direct link is cut.
+//!
+//! **Ranges that change.** A replica that does not hold a key responds only with `WrongRange`. For a
+//! forwarded request, the responding node adds the descriptors that it knows of the group and of the ranges
+//! to its right, where the children of a split lie. Local replicas update this node's routes before they
+//! respond. The request is then retried at once if the routes changed, and after a backoff otherwise. The
+//! caller sees `WrongRange` only if the deadline is reached or if it addressed a group instead of a key.
 
 mod chunked;
 mod deadline_timer;
@@ -58,36 +63,36 @@ use wire::{Beginning, CallResult, Item};
 /// Puts an event into the inbox of the worker that owns its group.
 pub type Push = Arc<dyn Fn(GroupId, Event) + Send + Sync>;
 
-/// The number of the worker that owns a group.
+/// A function that returns the index of the worker that owns a group.
 pub type WorkerOf = Arc<dyn Fn(GroupId) -> usize + Send + Sync>;
 
-/// What time it is: the machine's, or that of a simulation.
+/// A function that returns the current time, either real or simulated.
 pub type Now = Arc<dyn Fn() -> Instant + Send + Sync>;
 
-/// Whether all nodes have these rules.
+/// A function that returns `true` if all nodes support the given feature level.
 pub type LevelCheck = Arc<dyn Fn(u16) -> bool + Send + Sync>;
 
-/// What `Requests` is wired to.
+/// The dependencies of [`Requests`].
 pub struct Wiring {
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// The number of this start of the node. A later start has a higher number.
+    /// The sequence number of this process start. A later start has a higher number.
     pub incarnation: u64,
-    /// Who serves what.
+    /// This node's view of the ranges, their replicas and their leaders.
     pub view: View,
-    /// This node's workers.
+    /// Delivers events to this node's workers.
     pub push: Push,
-    /// The other nodes.
+    /// Sends calls to other nodes.
     pub call: Call,
-    /// Counts what happens here.
+    /// The metrics in which requests are counted and timed.
     pub metrics: Arc<Metrics>,
-    /// Takes what was slow.
+    /// The log that receives slow requests.
     pub slow: Arc<SlowLog>,
-    /// Each worker's trace of writes.
+    /// The timing trace of recent writes, one per worker.
     pub traces: Vec<Arc<WriteTrace>>,
-    /// Which worker owns a group.
+    /// Maps a group to the index of its worker.
     pub worker_of: WorkerOf,
-    /// By which deadlines are kept.
+    /// The clock against which deadlines are checked.
     pub now: Now,
 }
 
@@ -99,7 +104,7 @@ pub struct Requests {
 }
 
 struct Shared {
-    /// Itself: every ticket holds it.
+    /// A reference to this value itself, from which each ticket gets its `Arc`.
     me: Weak<Shared>,
     node: NodeId,
     table: Table,
@@ -112,18 +117,18 @@ struct Shared {
     traces: Vec<Arc<WriteTrace>>,
     worker_of: WorkerOf,
     now: Now,
-    /// Long answers to other nodes.
+    /// The long responses that other nodes are fetching in chunks.
     chunked: ChunkedResponses,
     issuer: Issuer,
     checker: Checker,
     reach: Mutex<Reach>,
     overdue: Mutex<Overdue>,
-    /// Unset: the first ones.
+    /// The check for feature levels. Until it is set, only the original commands are allowed.
     rules: OnceLock<LevelCheck>,
 }
 
 impl Requests {
-    /// Starts to route.
+    /// Creates the router and starts the thread that handles its deadlines and retries.
     pub fn start(wiring: Wiring) -> Requests {
         let requests = Requests::unattended(wiring);
         let keeps = requests.shared.clone();
@@ -135,7 +140,8 @@ impl Requests {
         requests
     }
 
-    /// The same without a thread that keeps deadlines: whoever has it calls [`Requests::attend`] every few milliseconds.
+    /// Creates the router without a timer thread. The caller must call [`Requests::attend`] every few
+    /// milliseconds.
     pub fn unattended(wiring: Wiring) -> Requests {
         let shared = Arc::new_cyclic(|me| Shared {
             me: me.clone(),
@@ -170,20 +176,25 @@ impl Requests {
         }
     }
 
-    /// Sends again what has waited long enough, and gives up what is late. False: nothing is open.
+    /// Retries the requests whose backoff has elapsed, and fails those that are past their deadline. Returns
+    /// `false` if nothing is in flight.
     pub fn attend(&self) -> bool {
         deadline_timer::attend(&self.shared)
     }
 
-    /// The service as seen through one door.
+    /// Returns a service handle whose requests are attributed to `api`.
     pub fn service(&self, api: Api) -> Arc<dyn Service> {
         let shared = self.shared.clone();
         Arc::new(ServiceHandle { shared, api })
     }
 
-    /// From now on commands of newer rules may be sent, if this says so (see `Service::allows`).
+    /// Installs the check that decides whether commands of a newer feature level may be sent (see
+    /// `Service::allows`). Panics if it is called twice.
     pub fn set_level_check(&self, rules: LevelCheck) {
-        assert!(self.shared.rules.set(rules).is_ok(), "set once");
+        assert!(
+            self.shared.rules.set(rules).is_ok(),
+            "the level check is set only once"
+        );
     }
 
     /// Handles a call of another node: executes a forwarded request here, or relays it to the node that it names. Malformed bytes
@@ -208,19 +219,19 @@ impl Requests {
         (self.shared.push)(item.group, event);
     }
 
-    /// Answers everything open and ends the timekeeper. Call it after the gateways stopped.
+    /// Stops the timer thread and fails all requests in flight. Call it after the gateways have stopped.
     pub fn stop(&self) {
         self.shared.deadline_timer.stop();
         let deadline_timer = self.deadline_timer().take();
         if let Some(deadline_timer) = deadline_timer {
-            deadline_timer.join().expect("the timekeeper does not panic");
+            deadline_timer.join().expect("the timer thread does not panic");
         }
         for open in self.shared.table.take_all() {
             self.shared.give_up(open, Refusal::Stopping);
         }
     }
 
-    /// Requests submitted and not yet answered.
+    /// Returns the number of requests that were submitted and are not yet answered.
     pub fn under_way(&self) -> i64 {
         self.shared.metrics.requests.inflight.get()
     }
@@ -230,7 +241,7 @@ impl Requests {
     }
 }
 
-/// The service, knowing by which door requests come in.
+/// An implementation of `Service` that attributes its requests to one API.
 struct ServiceHandle {
     shared: Arc<Shared>,
     api: Api,
@@ -295,7 +306,7 @@ impl AnswerSink for Shared {
         }
     }
 
-    /// Returns `false` for a write that was given up while it waited for the worker.
+    /// Returns `false` for a write that timed out while it waited for the worker.
     fn may_propose(&self, number: u64, term: Term) -> bool {
         let look = |open: &Open| (open.group, fence::is_absorb(&open.request.payload));
         let open = self.table.peek(number, look);
@@ -305,7 +316,9 @@ impl AnswerSink for Shared {
 
 impl Shared {
     fn arc(&self) -> Arc<Shared> {
-        self.me.upgrade().expect("it lives while its methods run")
+        self.me
+            .upgrade()
+            .expect("the router is alive while its methods run")
     }
 
     fn allows(&self, rules: u16) -> bool {
@@ -346,7 +359,7 @@ impl Shared {
         self.deadline_timer.opened();
     }
 
-    /// Hands the request to whoever leads its group, as far as is known.
+    /// Sends the request to the presumed leader of its group.
     fn dispatch(&self, mut open: Open) {
         let routes = self.view.routes();
         (open.group, open.generation) = match &open.request.target {
@@ -407,7 +420,8 @@ impl Shared {
             return self.refuse(open, Refusal::TooLarge);
         }
         let (group, kind) = (open.group, open.request.kind);
-        // A relay only works when all nodes have the rules, even if this node has not learned that yet.
+        // A working relay implies that all nodes support `FENCING_LEVEL`, even if this node has not learned
+        // that yet.
         let is_fenced = kind == Kind::Write && (path.via.is_some() || self.allows(FENCING_LEVEL));
         let fence = is_fenced.then(|| self.fence(path, group));
         let is_inquiry = fence.is_some_and(|fence| fence.tenure == Tenure::UNKNOWN);
@@ -454,7 +468,8 @@ impl Shared {
         })
     }
 
-    /// Records the tenure with which a leader rejected a write, and sends the write again unless it was given up.
+    /// Records the tenure with which a leader rejected a write, and retries the write unless it has been
+    /// abandoned.
     fn fenced(&self, number: u64, group: GroupId, leader: (NodeId, Tenure)) {
         let exists = |group| !self.view.routes().nodes(group).is_empty();
         self.issuer.learn(group, leader, exists);
@@ -468,8 +483,8 @@ impl Shared {
         }
     }
 
-    /// Fetches the rest of a long answer. None: what came is no part of one. It was answered, so without the rest the outcome is
-    /// unknown, whatever the reason.
+    /// Fetches the remaining chunks of a long response. `arriving` is `None` if the last chunk was invalid or
+    /// missing. The request has already been executed, so any failure here makes its outcome unknown.
     fn fetch(&self, (path, group): (Path, GroupId), arriving: Option<Arriving>, ticket: Ticket) {
         let Some(mut arriving) = arriving else {
             return ticket.answer(Outcome::Unknown);
@@ -489,7 +504,8 @@ impl Shared {
         self.call_over(path, group, more, done);
     }
 
-    /// Keeps a long answer for the node that asked; None: too many wait.
+    /// Stores a long response for another node to fetch, and returns its first chunk. Returns `None` if too
+    /// many bytes are stored already.
     fn post(&self, answer: &Bytes) -> Option<Beginning> {
         let begun = self.chunked.post(answer, (self.now)())?;
         self.deadline_timer.opened();
@@ -509,8 +525,8 @@ impl Shared {
         }
     }
 
-    /// The range does not hold the key (or all of the keys): nothing was done. What the replica that said so knows has
-    /// been learned before.
+    /// Handles a `WrongRange` response, which means that the range lacks at least one key and did nothing.
+    /// The routes already include the descriptors that the responder knew.
     fn moved(&self, mut open: Open, answer: Bytes) {
         let Target::Key(key) = &open.request.target else {
             return self.deliver(open, Outcome::Answered(answer));
@@ -533,7 +549,7 @@ impl Shared {
         self.wait_and_retry(open, Refusal::NotLeader(None));
     }
 
-    /// The node that has, or had, the request.
+    /// Returns the node that has the request, or this node if the request is waiting for a retry.
     fn node_at(&self, place: Place) -> NodeId {
         match place {
             Place::Here | Place::Waiting(_) => self.node,
@@ -541,7 +557,8 @@ impl Shared {
         }
     }
 
-    /// Nothing was proposed: it may be sent again, at once if the refusal names a new leader.
+    /// Handles a refusal. Nothing was proposed, so the request is retried, at once if the refusal names a new
+    /// leader.
     fn refused(&self, mut open: Open, refusal: Refusal) {
         let asked = self.node_at(open.place);
         let routes = self.view.routes();
@@ -582,22 +599,24 @@ impl Shared {
         }
     }
 
-    /// A group has this leader: reads that another node was asked for go there. That one may be dead, and its link not lost yet. Writes
-    /// cannot, for it may have taken them: they are unknown if it does not answer soon.
+    /// Redirects the reads of `group` that wait at another node to its new `leader`, because the old leader
+    /// may be dead while its link is still up. Writes cannot be redirected, because the old leader may have
+    /// accepted them. Their outcome is unknown unless it responds within `DEPOSED_TIMEOUT`.
     fn recall(&self, group: GroupId, leader: NodeId) {
         for open in self.table.recall(group, leader, (self.now)() + DEPOSED_TIMEOUT) {
             self.dispatch_again(open);
         }
     }
 
-    /// The wait of a refused request is over. It may have been given up meanwhile.
+    /// Retries a request whose backoff has elapsed, unless it has timed out meanwhile.
     fn send_again(&self, number: u64) {
         if let Some(open) = self.table.take(number) {
             self.dispatch_again(open);
         }
     }
 
-    /// Gives up what is past its deadline; returns how many requests and long answers remain.
+    /// Fails the requests that are past their deadline. Returns the number of requests and stored long
+    /// responses that remain.
     fn sweep(&self) -> usize {
         let now = (self.now)();
         self.check_overdue(now);
@@ -608,7 +627,7 @@ impl Shared {
         left + self.chunked.sweep(now)
     }
 
-    /// Ends an open request without an answer: a write that somebody may still apply is `Unknown`.
+    /// Fails a request that has no response. A write that may still be applied gets the outcome `Unknown`.
     fn give_up(&self, open: Open, refusal: Refusal) {
         if let Place::At(silent) = open.place {
             self.view.routes().forget_leader(open.group, silent);
@@ -620,7 +639,7 @@ impl Shared {
         }
     }
 
-    /// Ends a request that nobody has taken.
+    /// Fails a request that definitely had no effect.
     fn refuse(&self, open: Open, refusal: Refusal) {
         self.deliver(open, Outcome::Refused(refusal));
     }
@@ -649,7 +668,7 @@ impl Shared {
     }
 }
 
-/// What a node that cannot serve yet replies to a forwarded request.
+/// Encodes a refusal as the reply to a forwarded request, for example on a node that cannot serve yet.
 pub fn refusal(refusal: Refusal) -> Bytes {
     wire::encode_outcome(&Outcome::Refused(refusal))
 }
@@ -657,7 +676,7 @@ pub fn refusal(refusal: Refusal) -> Bytes {
 fn event(group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) -> Event {
     match kind {
         Kind::Read => Event::Read {
-            policy: ReadPolicy::Lease, // confirmed by a quorum where there is no lease
+            policy: ReadPolicy::Lease, // without a lease, a quorum confirms the read
             group,
             query: payload,
             ticket,
@@ -670,7 +689,8 @@ fn event(group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) -> Event {
     }
 }
 
-/// Doubles from `BACKOFF_MIN` to `BACKOFF_MAX`.
+/// Returns the delay before the next retry. It doubles with each refusal, from `BACKOFF_MIN` to
+/// `BACKOFF_MAX`.
 fn backoff(refusals: u32) -> Duration {
     BACKOFF_MIN
         .saturating_mul(1 << refusals.saturating_sub(1).min(16))

@@ -1,6 +1,8 @@
-//! How much each part of the key space was used over the last hours, in a bounded space: the heat map of the page. Pure.
+//! The heat map of the status page, which records the recent load on each part of the key space in bounded
+//! memory. Performs no I/O.
 //!
-//! What is kept names keys, not ranges, for ranges split and merge. It is shown in rows of the ranges of today.
+//! Samples are stored by key span instead of by range, because ranges split and merge. They are mapped to the
+//! current ranges for display.
 
 use crate::meta::descriptor::RangeDescriptor;
 use crate::service::slow::escape;
@@ -8,13 +10,14 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
-/// Of a map.
+/// The maximum number of time columns in a heat map.
 const COLUMNS: u64 = 90;
 const ROWS: usize = 128;
-/// Of more spans than rows, the hottest so many stay as they are; the others are joined with their neighbours.
+/// If there are more spans than rows, this many of the hottest spans stay exact. The others are merged with
+/// their neighbours.
 const EXACT: usize = 32;
 
-/// Keys from one to another, and their reads, writes and bytes written per second.
+/// A span of keys with its reads, writes and bytes written per second.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Span {
     pub(super) start: Bytes,
@@ -22,16 +25,16 @@ pub(super) struct Span {
     pub(super) rates: [f32; 3],
 }
 
-/// The last columns of some width.
+/// A heat map that holds the most recent columns, each of which covers `seconds`.
 pub(super) struct Heat {
     seconds: u64,
     columns: VecDeque<Column>,
 }
 
 struct Column {
-    /// Its beginning, in milliseconds since 1970.
+    /// The start of the column's period, in milliseconds since 1970.
     at: u64,
-    /// The rates are the sums of so many.
+    /// The number of samples that were summed into the rates of `spans`.
     samples: u16,
     spans: Vec<Span>,
 }
@@ -42,11 +45,11 @@ impl Heat {
         Heat { seconds, columns }
     }
 
-    /// These spans are used so now, and no others.
+    /// Adds a sample taken at `now`, in milliseconds since 1970. Keys outside `spans` count as idle.
     pub(super) fn add(&mut self, now: u64, spans: &[Span]) {
         let width = self.seconds * 1000;
         let at = now - now % width;
-        // Also what lies ahead of a clock that was set back.
+        // This also drops columns that lie in the future because the clock was set back.
         self.columns
             .retain(|column| column.at <= at && at - column.at < COLUMNS * width);
         let is_current = self.columns.back().is_some_and(|column| column.at == at);
@@ -60,7 +63,7 @@ impl Heat {
         });
     }
 
-    /// `ranges` are all, in the order of their keys.
+    /// Returns the heat map as JSON. `ranges` must hold all ranges in key order.
     pub(super) fn json(&self, ranges: &[RangeDescriptor]) -> Value {
         let rows: Vec<&[RangeDescriptor]> = ranges.chunks(ranges.len().div_ceil(ROWS).max(1)).collect();
         let starts: Vec<&Bytes> = rows.iter().map(|row| &row[0].start).collect();
@@ -81,7 +84,8 @@ impl Heat {
 }
 
 impl Column {
-    /// A span that lies in several rows is shared out evenly.
+    /// Returns the read, write and byte rates of each row. The load of a span that covers several rows is
+    /// divided evenly among them.
     fn in_rows(&self, starts: &[&Bytes]) -> [Vec<f64>; 3] {
         let mut rows = [(); 3].map(|()| vec![0.0; starts.len()]);
         for span in self.spans.iter().filter(|_| !starts.is_empty()) {
@@ -102,12 +106,12 @@ impl Column {
     }
 }
 
-/// To hundredths: all digits would be most of what is sent.
+/// Rounds a rate to two decimals, because full precision would make up most of the JSON.
 pub(super) fn rounded(rate: f64) -> f64 {
     (rate * 100.0).round() / 100.0
 }
 
-/// The same use in no more spans than there are rows.
+/// Merges `spans` into at most `ROWS` spans with the same total load.
 fn fewer(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort_by(|one, other| (&one.start, &one.end).cmp(&(&other.start, &other.end)));
     let same = spans.chunk_by(|one, other| (&one.start, &one.end) == (&other.start, &other.end));
@@ -123,7 +127,7 @@ fn fewer(mut spans: Vec<Span>) -> Vec<Span> {
     spans
 }
 
-/// At least one, in the order of their starts.
+/// Merges spans into one that covers them all. `spans` must be non-empty and sorted by start key.
 fn joined(spans: &[Span]) -> Span {
     let ends: Option<Vec<&Bytes>> = spans.iter().map(|span| span.end.as_ref()).collect();
     Span {
@@ -138,7 +142,7 @@ mod tests {
     use super::*;
     use multiraft::GroupId;
 
-    /// So many ranges of the same width.
+    /// Returns `count` ranges of equal width.
     fn ranges(count: u64) -> Vec<RangeDescriptor> {
         let border = |at: u64| Bytes::from(format!("{:05}", at * 10_000 / count));
         let range = |at: u64| RangeDescriptor {

@@ -20,29 +20,29 @@ use std::time::{Duration, Instant};
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::admin::past";
 
-/// Between two looks; so many of them are a minute.
+/// The interval between two samples. `MARKS` samples cover one minute.
 const LOOK: Duration = Duration::from_secs(5);
 const MARKS: usize = 12;
-/// So many leaders are asked for their followers at a look.
+/// The maximum number of groups whose follower progress is queried in one sample.
 const ASKED_MAX: usize = 512;
 
-/// See the module.
+/// The statistics that this node samples periodically.
 pub(crate) struct History {
-    /// The oldest first.
+    /// The counter snapshots of the last minute, oldest first.
     pub(super) marks: VecDeque<Mark>,
-    /// The most entries that each other node lacks of a range that is led here.
+    /// For each other node, the largest number of entries that it lacks in any range that this node leads.
     pub(super) behind: BTreeMap<u64, u64>,
-    /// Size of the state file's file system; 0: the system does not say.
+    /// The size of the file system that holds the state file, or 0 if it is unknown.
     pub(super) disk_bytes: u64,
-    /// What `/readyz` finds fault with in the files.
+    /// The failures of the `/readyz` check of the data files.
     pub(super) failed_checks: Vec<String>,
-    /// A quarter of an hour, and six hours.
+    /// The heat map of the last 15 minutes. `hours` covers the last six hours.
     pub(super) minutes: Heat,
     pub(super) hours: Heat,
-    /// The cluster's traffic over the same two spans of time.
+    /// The cluster's traffic in the last 15 minutes. `hours_curve` covers the last six hours.
     pub(super) minutes_curve: Curve,
     pub(super) hours_curve: Curve,
-    /// This node's own traffic.
+    /// The meter for this node's own traffic.
     pub(super) meter: TrafficMeter,
 }
 
@@ -63,7 +63,7 @@ impl Default for History {
 }
 
 impl Overview {
-    /// Runs until it is dropped.
+    /// Runs all periodic sampling until the future is dropped.
     pub(crate) async fn keep_history(self: Arc<Self>) {
         tokio::join!(
             self.each_second(),
@@ -93,7 +93,7 @@ impl Overview {
             let mark = self.mark();
             let (behind, used) = tokio::join!(self.behind(&mut lagging), self.all_used(false));
             let this = self.clone();
-            // An error: the node stops.
+            // The task fails only if the node is stopping.
             let _ = tokio::task::spawn_blocking(move || this.remember(mark, behind, &used)).await;
         }
     }
@@ -110,7 +110,8 @@ impl Overview {
         }
     }
 
-    /// Every node keeps the use of all ranges: what it showed of the past must not change when another one is lost.
+    /// Adds one sample to the history. Every node stores the load of all ranges, so that its history does not
+    /// change when another node is lost.
     fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, Used>) {
         let hottest = self.top.hottest(Instant::now());
         let hottest = [hottest.keys, hottest.tags, hottest.clients];
@@ -135,7 +136,8 @@ impl Overview {
         history.hours.add(wall_clock(), &spans);
     }
 
-    /// One look at a time, and not for whoever asks: a file system may hang.
+    /// Periodically checks the disk size and the data files. A file system may hang, so only one check runs
+    /// at a time and requests never trigger one.
     async fn look_at_files(self: &Arc<Self>) {
         let mut interval = every(LOOK);
         loop {
@@ -146,7 +148,7 @@ impl Overview {
                 let failures = this.health.report(Kind::Ready).failures;
                 let failed = failures.iter().filter(|(name, _)| *name == "data");
                 let mut history = this.history();
-                // Without what is reserved for others, so that it is as full as `df` says.
+                // Exclude reserved blocks, so that the usage matches `df`.
                 let blocks = |disk: &StatVfs| {
                     disk.f_blocks
                         .saturating_sub(disk.f_bfree)
@@ -165,11 +167,12 @@ impl Overview {
                     .filter(|check| !before.contains(check));
                 new.for_each(|check| tracing::error!(target: LOG_TARGET, node = this.node.0, "{check}"));
             };
-            let _ = tokio::task::spawn_blocking(look).await; // an error: the node stops
+            let _ = tokio::task::spawn_blocking(look).await; // fails only if the node is stopping
         }
     }
 
-    /// Asks the ranges in which somebody lagged at the last look, and those that are written to most.
+    /// Returns the largest lag of each follower node, in entries. Samples the ranges that were `lagging` last
+    /// time and those with the most writes, and updates `lagging`.
     async fn behind(&self, lagging: &mut BTreeSet<GroupId>) -> BTreeMap<u64, u64> {
         let mut written = self.used(false);
         written
@@ -192,7 +195,8 @@ impl Overview {
         behind
     }
 
-    /// By range, as their leaders tell.
+    /// Collects the load of each range from its leader, by range ID. Idle ranges are included only if `idle`
+    /// is set.
     pub(super) async fn all_used(self: &Arc<Self>, idle: bool) -> BTreeMap<u64, Used> {
         let told = self.ask_all::<Vec<Used>>(&Question::Loads { idle }).await;
         let used = told.into_values().flatten().flatten();
@@ -200,14 +204,16 @@ impl Overview {
     }
 }
 
-/// Committed entries that each other voter lacks, by its node. A learner is expected to.
+/// Returns the node ID of each other voter with the number of committed entries that it lacks. Learners are
+/// skipped, because they are expected to lag.
 fn lacking(status: &Status) -> impl Iterator<Item = (u64, u64)> {
     let voters = status
         .peers
         .iter()
         .filter(|peer| status.membership.voters.contains(&peer.id));
     voters.filter_map(|peer| {
-        // One that has not answered this leader yet is taken to have what was cut from the log.
+        // Assume that a follower which has not yet responded to this leader has the truncated part of the
+        // log.
         let has = if peer.matched.0 == 0 {
             status.truncated
         } else {

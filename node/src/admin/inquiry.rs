@@ -1,5 +1,8 @@
-//! Questions that every node answers for itself. Whichever node is asked puts them to all others over its links, so a client needs to
-//! reach only one. Questions and answers are JSON: nodes of two versions skip what they do not know.
+//! Admin queries that every node answers about itself.
+//!
+//! The node that receives a query sends it to all other nodes over its links, so a client needs to reach only
+//! one node. Queries and responses are JSON, so nodes of different versions can skip fields that they do not
+//! know.
 
 use super::Overview;
 use crate::cluster::ANSWER_TIMEOUT;
@@ -15,46 +18,53 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use transport_quic::CallError;
 
-/// The first byte of a question between nodes, and of its answer. A node that does not know it answers with nothing.
+/// The first byte of an admin query between nodes, and of its response. A node that does not know the query
+/// responds with no bytes.
 pub(crate) const INQUIRY: u8 = 5;
-/// A range with fewer requests per second is not used: its rates fade, and never reach 0.
+/// The request rate per second below which a range counts as idle. A threshold is needed because rates decay
+/// but never reach 0.
 pub(super) const IDLE: f64 = 0.01;
 
-/// What can be asked, and what it is answered with.
+/// An admin query. Each variant names the type of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "camelCase")]
 pub(crate) enum Question {
-    /// `Stats`
+    /// Requests the node's key figures as `Stats`.
     Stats,
-    /// `Facts`, from the node that is asked alone: it surveys the others. Without `fresh`, the survey may be a few seconds old.
+    /// Requests the cluster's health as `Facts`. Only the receiving node responds, after it has surveyed the
+    /// others. Without `fresh`, the survey may be a few seconds old.
     Health { fresh: bool },
-    /// `NodeReport`, begun at most so many milliseconds ago.
+    /// Requests a `NodeReport` that was begun at most `max_age_ms` milliseconds ago.
     Report { max_age_ms: u64 },
-    /// `Vec<Slow>`
+    /// Requests the slow log as `Vec<Slow>`, and clears it if `reset` is set.
     Slow { reset: bool },
-    /// `Hottest`
+    /// Requests the busiest keys, tags and clients as `Hottest`.
     Top,
-    /// `Traffic`
+    /// Requests the node's latest request rate and latency as `Traffic`.
     Traffic,
-    /// `RangeClocks`. The node also starts to repair those of the ranges in `repair` that it leads.
+    /// Requests the clocks of the ranges that the node leads as `RangeClocks`. The node also starts to repair
+    /// those that are listed in `repair`.
     RangeClocks { repair: Vec<u64> },
-    /// `Vec<Setting>`
+    /// Requests the node's options as `Vec<Setting>`.
     Options,
-    /// `Vec<Used>`, of the ranges that it leads.
+    /// Requests the load of the ranges that the node leads as `Vec<Used>`. Idle ranges are included only if
+    /// `idle` is set.
     Loads { idle: bool },
-    /// `view::Stuck`
+    /// Requests the node's frozen ranges and removed replicas as `view::Stuck`.
     Stuck,
-    /// The log's level, after it was set to this filter on this node or on all.
+    /// Requests the log level. With a `filter`, first sets the level on `node`, or on all nodes if `node` is
+    /// `None`.
     LogLevel {
         filter: Option<String>,
         node: Option<u64>,
     },
 }
 
-/// A range's id; its reads, writes and bytes written per second; its size.
+/// The load of one range: its ID, its reads, writes and bytes written per second, and its size in bytes if
+/// known.
 pub(crate) type Used = (u64, [f32; 3], Option<u64>);
 
-/// Why a node has given no answer.
+/// The reason why a node did not respond to an admin query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Silence {
@@ -62,12 +72,12 @@ pub(crate) enum Silence {
     Unreachable,
     #[error("does not answer")]
     NoAnswer,
-    #[error("has an older version, or is starting")]
+    #[error("runs an older version or is starting")]
     #[serde(other)]
     NotUnderstood,
 }
 
-/// What each node said, by its id.
+/// The response of each node to an admin query, by node ID.
 pub(crate) type Responses<T> = BTreeMap<u64, Result<T, Silence>>;
 
 impl Overview {
@@ -81,7 +91,8 @@ impl Overview {
         serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
     }
 
-    /// Asks all nodes, for a second at most. Answers may be long, so they are made and read on other threads than the gateways'.
+    /// Sends `question` to all nodes and waits up to one second. Responses may be long, so they are built and
+    /// decoded off the gateways' thread.
     pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         question: &Question,
@@ -113,7 +124,7 @@ impl Overview {
         read.await.unwrap_or_default()
     }
 
-    /// Answers a node, which may be this one.
+    /// Answers an encoded admin query from another node or from this one, and passes the response to `reply`.
     pub(crate) fn respond(self: Arc<Self>, question: Bytes, reply: impl FnOnce(Bytes) + Send + 'static) {
         if let Ok(Question::Report { max_age_ms }) = decode(&question) {
             let runtime = self.runtime.clone();
@@ -139,7 +150,7 @@ impl Overview {
         match answer.await {
             Ok(Ok(answer)) => Ok(answer),
             _ if !self.is_live(node) => Err(Silence::Unreachable),
-            // So an answer of nothing arrives.
+            // The transport reports an empty response as `LinkLost`.
             Ok(Err(CallError::LinkLost)) => Err(Silence::NotUnderstood),
             _ => Err(Silence::NoAnswer),
         }
@@ -169,7 +180,7 @@ impl Overview {
         }
     }
 
-    /// The ranges that this node leads; with those that are idle, or without.
+    /// Returns the load of the ranges that this node leads. Idle ranges are included only if `idle` is set.
     pub(super) fn used(&self, idle: bool) -> Vec<Used> {
         let rates = self.loads.rates().into_iter();
         let rates = rates.filter(|(_, load)| idle || load.reads + load.writes >= IDLE);

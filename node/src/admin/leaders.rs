@@ -1,34 +1,35 @@
-//! Tells the log of ranges that lose or get a leader. When a node dies that happens to thousands, so a line is of all since the last look.
+//! Logs ranges that lose their leader or get a new one. When a node fails, this happens to thousands of
+//! ranges, so one line summarises all changes since the previous check.
 
 use crate::view::Led;
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// After a start or a split, the first election may take so long before it is news.
+/// How long the first election after a start or a split may take before the range is logged as leaderless.
 const FIRST_ELECTION: Duration = Duration::from_secs(10);
-/// So many ranges are named in a line.
+/// The maximum number of ranges that one log line lists.
 const NAMED: usize = 8;
 
-/// Who led the ranges with a replica here at the last look.
+/// The leadership of each range with a local replica, as of the previous check.
 #[derive(Default)]
 pub(super) struct Leaders(BTreeMap<GroupId, State>);
 
 #[derive(Clone, Copy)]
 enum State {
-    /// It has had no leader since it was first seen, then.
+    /// The range has had no leader since it was first seen at this time.
     New(Instant),
     Led(NodeId),
-    /// The log has said that it has none, since then.
+    /// The range was logged as leaderless at this time, and still has no leader.
     Lost(Instant),
 }
 
-/// What happened between two looks.
+/// The changes of leadership between two checks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Changes {
     lost: Vec<GroupId>,
     got: Vec<(GroupId, NodeId)>,
-    /// The longest time for which one of those had none.
+    /// The longest time for which a range in `got` had no leader.
     without: Option<Duration>,
 }
 

@@ -8,7 +8,8 @@ use crate::admin::stats::Stats;
 use crate::placement::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After this many seconds, an older leader has sampled a follower that has started.
+/// The uptime in seconds after which a leader of an older version is sure to have sampled a restarted
+/// follower.
 const SAMPLED_SECONDS: u64 = 7;
 /// Nodes whose uptimes differ by no more than this many seconds were started together.
 const TOGETHER_SECONDS: u64 = 2;
@@ -20,7 +21,8 @@ pub(crate) struct LegacyRange {
     pub(crate) learners: BTreeSet<u64>,
 }
 
-/// Returns the report of `node`, without its links and its barred replicas. `stats` holds the figures of all nodes that gave some.
+/// Returns the report of `node`, without its links and its quarantined replicas. `stats` holds the statistics
+/// of all nodes that responded.
 pub(crate) fn report(
     node: u64,
     led: Vec<LegacyRange>,

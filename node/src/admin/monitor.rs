@@ -10,15 +10,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OnceCell, watch};
 
-/// The time between two surveys of a ready node that nobody asks.
+/// The interval between two health surveys while the node is ready, the cluster is healthy and no request
+/// needs a newer verdict.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A verdict or a report of this age is still recent.
+/// The age up to which a verdict or a report counts as recent.
 const RECENT: Duration = Duration::from_secs(1);
 /// The first pause between two surveys of a node that is not ready. It grows with the uptime, up to `RECENT`.
 const STARTING_PAUSE: Duration = Duration::from_millis(50);
-/// The time that each range adds to that pause.
+/// The time that each range adds to the pause between surveys while the node is not ready.
 const PAUSE_PER_RANGE: Duration = Duration::from_micros(500);
-/// With more groups than this without a leader, surveys wait for the elections.
+/// Surveys are postponed while more than this many groups have no leader.
 const MANY_ELECTIONS: usize = 200;
 /// The time for which an HTTP request waits for a recent verdict before it uses the previous one.
 const WAIT: Duration = Duration::from_millis(400);
@@ -120,7 +121,7 @@ impl Monitor {
         self.verdict()
     }
 
-    /// Returns `true` if the latest verdict has this node as drained.
+    /// Returns `true` if this node is drained according to the latest verdict.
     pub(crate) fn is_drained(&self) -> bool {
         let verdict = self.verdict();
         let own = verdict.facts.nodes.get(&verdict.facts.observer);
@@ -152,7 +153,8 @@ impl Overview {
         loop {
             let verdict = match is_ready() {
                 true => self.survey(RECENT, true).await,
-                // A start expects problems, and must not wait to confirm them or for the meta group.
+                // Problems are expected during startup, so do not wait to confirm them or to reach the meta
+                // group.
                 false => self.survey(STARTING_PAUSE, false).await,
             };
             self.forget_lost_leaders(&verdict);
@@ -183,8 +185,8 @@ impl Overview {
         }
     }
 
-    /// A leader that has lost its majority tells no other node. Its name is removed from the route table, and `ranges/upkeep.rs` then looks
-    /// for the new leader.
+    /// Removes the leader from the route table for each remote range that has lost its majority, because such
+    /// a leader notifies no other node. `ranges/upkeep.rs` then looks for the new leader.
     fn forget_lost_leaders(&self, verdict: &Verdict) {
         let routes = self.view.routes();
         let lost = verdict

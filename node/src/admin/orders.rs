@@ -1,5 +1,6 @@
-//! Checks orders that arrive without a condition, as those of older command lines do. The node checks such an
-//! order against its own picture and submits it with a condition (`balance/orders/submit.rs`).
+//! Checks admin requests that arrive without a condition, as those of older command lines do. The node checks
+//! such a request against its own cluster state and submits it with a condition
+//! (`node/placement/src/orders/submit.rs`).
 
 use super::Overview;
 use crate::exit::Failure;
@@ -12,21 +13,22 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The number of clients whose last picture is remembered. A command line sends its order right after it has
-/// received the picture. The order of a forgotten client is interpreted with the current picture.
+/// The number of clients for which the node remembers the cluster state that it last sent them. A command
+/// line sends its request right after it has received that state. The request of a forgotten client is
+/// interpreted with the current state.
 const CLIENTS_MAX: usize = 1024;
 
-/// The state that a node keeps to check unconditional orders.
+/// The state that a node keeps to check unconditional admin requests.
 #[derive(Default)]
 pub(crate) struct OrderState {
-    /// The last picture that each client received, the oldest first.
+    /// The baseline of the cluster state that each client last received, oldest first.
     baselines: Mutex<VecDeque<(SocketAddr, Baseline)>>,
-    /// Serializes the orders through this node while the meta group cannot enforce conditions.
+    /// Serializes the admin requests through this node while the meta group cannot enforce conditions.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl OrderState {
-    /// Records that `client` received `picture`.
+    /// Records that `client` received `cluster_state`.
     pub(super) fn remember(&self, client: SocketAddr, cluster_state: &ClusterState) {
         let mut baselines = self.baselines.lock().unwrap_or_else(PoisonError::into_inner);
         baselines.retain(|(address, _)| *address != client);

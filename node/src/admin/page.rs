@@ -1,5 +1,7 @@
-//! What the page shows, as JSON. It asks the meta group for nothing but operations that have ended, so it works without one. To go over
-//! thousands of ranges takes milliseconds, which the gateways' thread does not have: another one does it.
+//! Builds the JSON documents of the status page.
+//!
+//! The meta group is needed only for the list of completed operations, so the page works without it.
+//! Iterating over thousands of ranges takes milliseconds, so that work runs off the gateways' thread.
 
 use super::Overview;
 use super::heat::rounded;
@@ -23,7 +25,8 @@ use std::sync::Arc;
 
 /// The number of finished operations that the page shows.
 const ENDED: usize = 20;
-/// The most leader transfers among them. Transfers are so frequent that they would hide everything else.
+/// The maximum number of leader transfers among the finished operations on the page. Transfers are so
+/// frequent that they would hide everything else.
 const ENDED_TRANSFERS: usize = 3;
 
 impl Overview {
@@ -123,7 +126,8 @@ impl Overview {
             .map(|record| record.state)
     }
 
-    /// Where the meta group is silent, those that ran when it was heard last.
+    /// Returns the running and recently finished operations. If the meta group does not respond, returns
+    /// those that were last known to be running.
     async fn operations(&self) -> Vec<Operation> {
         let Ok(Ok(mut all)) = tokio::time::timeout(ANSWER_TIMEOUT, self.meta.operations()).await else {
             let placement = self.placement.borrow();

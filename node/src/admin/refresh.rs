@@ -1,4 +1,4 @@
-//! Metrics whose figures are kept elsewhere, brought up to date before a scrape.
+//! Copies values that are kept elsewhere into the metrics before each scrape.
 
 use super::Overview;
 use crate::gateway::resp::RespCounters;
@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use store_redb::Store;
 use transport_quic::{LinkState, Transport};
 
-/// All but those of the gateways.
+/// Updates the Raft, link, TLS, log and storage metrics.
 pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport: &Transport, store: &Store) {
     leaders(&metrics.raft, view);
     turns.export(&metrics.raft);
@@ -39,7 +39,7 @@ pub(crate) fn parts(metrics: &Metrics, (view, turns): (&View, &Turns), transport
     refusals.for_each(|(counter, total)| raise(counter, total));
 }
 
-/// Those of the gateways' connections.
+/// Updates the number of open client connections of each gateway.
 pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCounters) {
     let open = |api, count: u64| metrics.clients.connections(api).set(count.cast_signed());
     open(Api::Native, transport.stats().clients);
@@ -47,7 +47,7 @@ pub(crate) fn clients(metrics: &Metrics, transport: &Transport, resp: &RespCount
 }
 
 impl Overview {
-    /// Those of the cluster, and of how this node does in it.
+    /// Updates the metrics of the cluster and of this node's role in it.
     pub(crate) fn refresh(&self) {
         let (verdict, cluster, own) = (self.monitor.verdict(), &self.metrics.cluster, &self.metrics.own);
         export_verdict(&self.metrics, &verdict);
@@ -122,7 +122,7 @@ fn export_verdict(metrics: &Metrics, verdict: &Verdict) {
     metrics.own.safe_to_stop.set(verdict.may_stop(node).into());
 }
 
-/// Those that follow from the options.
+/// Sets the metrics that are derived from the node's options.
 pub(crate) fn options(metrics: &Metrics, options: &NodeOptions) {
     let own = &metrics.own;
     own.memtable_limit.set(shown(options.storage.memtable_bytes));

@@ -1,10 +1,11 @@
-//! A replica's state as clients see it: the answers of `flotilla range show` and, in part, of `range ls`. Pure translation.
+//! Converts a replica's Raft status into the rows that `flotilla range show` and `flotilla range ls` display.
 
 use flotilla_client::protocol::{MemberRow, RangeRow, ReplicaRole, ReplicaRow};
 use multiraft::{Membership, NodeId, PeerStatus, ReplicaId, RoleKind, Status};
 use std::time::Duration;
 
-/// What a replica says of itself, and the generation of its range as of what it applied.
+/// Converts a replica's `status` into a row. `generation` is the range's generation at the replica's applied
+/// index.
 pub(crate) fn row(status: &Status, generation: u64) -> ReplicaRow {
     let members = status.membership.nodes.iter();
     let members = members.map(|(&replica, &node)| member(&status.membership, &status.peers, replica, node));
@@ -24,11 +25,12 @@ pub(crate) fn row(status: &Status, generation: u64) -> ReplicaRow {
     }
 }
 
-/// What is known of a range, and what its replica here adds: who votes is not in the descriptor.
+/// Completes `row` with the status of the local replica. The descriptor alone does not distinguish voters
+/// from learners.
 pub(crate) fn known_here(row: RangeRow, status: &Status) -> RangeRow {
     let membership = &status.membership;
     if membership.nodes.is_empty() {
-        return row; // it waits for its first snapshot
+        return row; // the replica is waiting for its first snapshot
     }
     let votes =
         |replica: &ReplicaId| membership.voters.contains(replica) || membership.outgoing.contains(replica);

@@ -1,5 +1,5 @@
-//! Makes this node's report for a survey of the cluster's health: which nodes it reaches, and how far the replicas of the ranges that it
-//! leads have come.
+//! Builds this node's report for a survey of the cluster's health. The report lists the nodes that it can
+//! reach, and the replication progress of the ranges that it leads.
 
 use super::Overview;
 use crate::cluster::{ANSWER_TIMEOUT, gossip, live_peers};

@@ -1,4 +1,5 @@
-//! How a node does, in the figures that are asked for in an incident: a row of `flotilla node stats`, and of the page.
+//! Collects the figures of one node that an operator needs in an incident. They form a row of
+//! `flotilla node stats` and of the status page.
 
 use super::Overview;
 use crate::meta::fault::described;
@@ -11,20 +12,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Rates, percentiles and refusals are of the last minute. Sent as JSON, so fields may be added.
+/// The key figures of one node. Rates, percentiles and refusals cover the last minute. It is sent as JSON, so
+/// fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Stats {
     pub(crate) version: String,
     pub(crate) commit: String,
     pub(crate) uptime_seconds: u64,
-    /// What is to become of it, as `node ls` says it.
+    /// The node's membership state, as `flotilla node ls` shows it.
     pub(crate) member: Option<String>,
-    /// Why else it lets others lead; empty: it does not.
+    /// The faults that make the node give up leadership, or empty if there are none.
     pub(crate) unfit: String,
-    /// What `/readyz` finds fault with in its files.
+    /// The failures of the `/readyz` check of the node's data files.
     pub(crate) failed_checks: Vec<String>,
-    /// Of the clients at its gateways.
+    /// The rate of client requests at the node's gateways.
     pub(crate) requests_per_second: f64,
     pub(crate) read_p99_seconds: Option<f64>,
     pub(crate) write_p99_seconds: Option<f64>,
@@ -37,25 +39,26 @@ pub(crate) struct Stats {
     pub(crate) disk_bytes: u64,
     pub(crate) log_used_bytes: u64,
     pub(crate) log_bytes: u64,
-    /// Requests that were not answered, by the label `code` of the metrics.
+    /// The number of failed requests, by the `code` label of the metrics.
     pub(crate) refused: BTreeMap<String, u64>,
-    /// The most entries that each other node lacks of a range that this one leads.
+    /// For each other node, the largest number of entries that it lacks in any range that this node leads.
     pub(crate) behind: BTreeMap<u64, u64>,
     pub(crate) barred: u64,
-    /// Damage that its scrubber has found since the start.
+    /// The number of corruptions that the scrubber has found since the node started.
     pub(crate) scrub_errors: u64,
     pub(crate) ranges_needing_it: u64,
-    /// Of the whole cluster, as it sees them.
+    /// The range counts of the whole cluster, as this node sees them.
     pub(crate) ranges: Counts,
     pub(crate) meta_leader: Option<u64>,
-    /// In milliseconds since 1970.
+    /// The expiry time of the node's certificate, in milliseconds since 1970.
     pub(crate) certificate_ends: u64,
     pub(crate) ca_ends: u64,
     pub(crate) clock_ahead_seconds: f64,
     pub(crate) log_level: String,
-    /// The disk space that may still be used up before writes are refused. `None` if the node does not say.
+    /// The disk space that may still be used before writes are rejected, or `None` if the node does not
+    /// report it.
     pub(crate) room_bytes: Option<u64>,
-    /// Whether `flotilla node safe-to-stop` would agree.
+    /// Whether `flotilla node safe-to-stop` would report that the node can be stopped.
     pub(crate) may_stop: bool,
 }
 
@@ -72,7 +75,7 @@ impl Stats {
     }
 }
 
-/// What was counted until some moment.
+/// A snapshot of the request counters and the CPU time at one instant.
 #[derive(Clone)]
 pub(super) struct Mark {
     at: Instant,

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// A node takes up to a second for its report, because it waits for calls to its peers and for its followers.
+/// The timeout for a node's report. A node needs up to a second, because it waits for its peers and its
+/// followers.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1600);
 /// The pause before a survey is repeated to confirm a new problem, and the time after which no repetition starts.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(150);
@@ -29,7 +30,7 @@ const MAINTENANCE_TIMEOUT: Duration = Duration::from_millis(300);
 /// For this many milliseconds after its join, a node may still lack links.
 const JOINING_MS: u64 = 15_000;
 
-/// The members and the placement rules, as far as the meta group has provided them.
+/// The node list and the placement rules, or `None` if the meta group has not provided them.
 type Membership = Option<(NodeList, Settings)>;
 
 impl Overview {
@@ -64,7 +65,8 @@ impl Overview {
         verdict
     }
 
-    /// Of the ranges without a leader, only those in `listed` are included. The others were split off during the survey.
+    /// Collects the facts for one verdict. A range without a leader is included only if it is in `listed`,
+    /// because the others were split off during the survey.
     async fn collect(self: &Arc<Self>, max_age: Duration, listed: &BTreeSet<u64>) -> Facts {
         let (mut responses, confirmed) = tokio::join!(self.responses(max_age), self.membership(max_age));
         let is_confirmed = confirmed.is_some();
@@ -83,7 +85,7 @@ impl Overview {
             }
             nodes.insert(id, node);
         }
-        // Until the meta group has been heard, only the addresses of the nodes are known.
+        // Until the meta group has responded, only the addresses of the nodes are known.
         for (id, response) in responses {
             let node = NodeFacts {
                 response,
@@ -156,8 +158,8 @@ impl Overview {
             .collect()
     }
 
-    /// Reads the members and the rules from the meta group, so that an order that was just given is not missed. A survey that accepts older
-    /// reports uses the copy that this node refreshes every second.
+    /// Reads the node list and the placement rules from the meta group, so that a recent admin request is not
+    /// missed. A survey that accepts older reports uses the copy that this node refreshes every second.
     async fn membership(&self, max_age: Duration) -> Membership {
         if !max_age.is_zero() {
             let settings = self.placement.borrow().as_ref()?.settings.clone();
@@ -272,7 +274,7 @@ async fn judge_all_listed<F: Future<Output = Verdict>>(
     }
 }
 
-/// Judges on another thread than the gateways', because thousands of ranges take milliseconds.
+/// Computes the verdict off the gateways' thread, because thousands of ranges take milliseconds.
 async fn judged(facts: Facts) -> Verdict {
     // The task is only cancelled when the node stops. The default verdict allows nothing.
     tokio::task::spawn_blocking(move || judge(facts))

@@ -1,10 +1,10 @@
-//! Warnings: conditions of single nodes that need attention, but do not make the cluster unhealthy. `flotilla status` and the page show them
-//! after the problems of the verdict. Pure.
+//! Derives warnings from the statistics of the nodes. A warning needs attention, but does not make the
+//! cluster unhealthy. `flotilla status` and the status page show warnings after the problems of the verdict.
 
 use super::inquiry::Responses;
 use super::stats::Stats;
 
-/// Certificates should be replaced so many days before their end.
+/// The number of days before a certificate expires from which a warning is shown.
 const DAYS: u64 = 21;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -28,7 +28,7 @@ pub(crate) fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
     warnings
 }
 
-/// The most entries that a node lacks of any range, as their leaders tell.
+/// Returns the largest number of entries that `node` lacks in any range, according to the leaders.
 pub(crate) fn behind(told: &Responses<Stats>, node: u64) -> u64 {
     let each = told
         .values()
@@ -50,7 +50,7 @@ fn of_node(stats: &Stats, now: u64) -> Vec<String> {
     let warnings = [
         (!stats.unfit.is_empty()).then(|| stats.unfit.clone()),
         refusals(stats),
-        (stats.scrub_errors > 0).then(|| "its scrubber has found damage".to_owned()),
+        (stats.scrub_errors > 0).then(|| "its scrubber has found corrupt data".to_owned()),
         disk,
         is_full(stats.memory_bytes, stats.memory_limit_bytes)
             .then(|| "less than a tenth of its memory is left".to_owned()),
@@ -65,28 +65,29 @@ fn of_node(stats: &Stats, now: u64) -> Vec<String> {
 
 fn refusals(stats: &Stats) -> Option<String> {
     let why = |code: &str| match code {
-        "not_leader" => Some("found no leader"),
-        "overloaded" => Some("met an overload"),
-        "no_space" => Some("were refused for want of disk space"),
-        "unknown" => Some("ended with an unknown outcome"),
-        "unavailable" => Some("found no replica"),
-        _ => None, // the client's own fault
+        "not_leader" => Some("because no leader was found"),
+        "overloaded" => Some("because of overload"),
+        "no_space" => Some("for lack of disk space"),
+        "unknown" => Some("with an unknown outcome"),
+        "unavailable" => Some("because no replica was available"),
+        _ => None, // the client caused the failure
     };
     let each = stats
         .refused
         .iter()
         .filter_map(|(code, count)| Some(format!("{count} {}", why(code)?)));
     let each: Vec<String> = each.collect();
-    (!each.is_empty()).then(|| format!("of its requests in the last minute, {}", each.join(", ")))
+    (!each.is_empty()).then(|| format!("requests failed in the last minute: {}", each.join(", ")))
 }
 
-/// `ends` is 0 where it is not known.
+/// Returns the text of a warning if the expiry time `ends` is near or has passed. `ends` is 0 if it is
+/// unknown.
 fn ends_soon(ends: u64, now: u64) -> Option<String> {
     match ends.checked_sub(now).map(|left| left / DAY_MS) {
         _ if ends == 0 => None,
-        None => Some("has ended".to_owned()),
-        Some(0) => Some("ends within a day".to_owned()),
-        Some(days @ ..DAYS) => Some(format!("ends within {} days", days + 1)),
+        None => Some("has expired".to_owned()),
+        Some(0) => Some("expires within a day".to_owned()),
+        Some(days @ ..DAYS) => Some(format!("expires within {} days", days + 1)),
         Some(_) => None,
     }
 }
@@ -116,9 +117,9 @@ mod tests {
         };
         told.insert(1, Ok(first));
         let expected = [
-            "node 1: of its requests in the last minute, 12 were refused for want of disk space",
+            "node 1: requests failed in the last minute: 12 for lack of disk space",
             "node 1: its disk has 5 MiB left before writes are refused",
-            "node 1: its certificate ends within 3 days",
+            "node 1: its certificate expires within 3 days",
         ];
         assert_eq!(warnings(&told, 0), expected);
     }

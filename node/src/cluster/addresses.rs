@@ -14,7 +14,7 @@ use tokio::net::UdpSocket;
 /// How long to wait for the network to report that a port is closed.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// One address of a name.
+/// One of the socket addresses that a host name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
     /// The `HOST:PORT` that the operator wrote.
@@ -58,12 +58,12 @@ impl Endpoint {
         })
     }
 
-    /// Returns `true` if the network reports that nothing listens at this address. A node that is slow, cut off or
-    /// behind a firewall causes no such report.
+    /// Returns `true` if the network reports that nothing listens at this address. A node that is slow, cut
+    /// off or behind a firewall causes no such report.
     pub(super) async fn is_closed(&self) -> bool {
         let error = tokio::time::timeout(PROBE_TIMEOUT, self.probe()).await;
         let is_closed = |error: io::Error| {
-            // The last two mean that this host cannot use the address family.
+            // `AddrNotAvailable` and `NetworkUnreachable` mean that this host cannot use IPv6.
             matches!(error.kind(), ErrorKind::ConnectionRefused)
                 || self.address.is_ipv6()
                     && matches!(
@@ -97,8 +97,9 @@ pub(super) struct Unresolved {
 }
 
 impl Unresolved {
-    /// Returns `true` if the resolver says that the host has no address. A resolver that cannot be reached says nothing
-    /// about the host. The standard library does not tell the two cases apart, so this asks again.
+    /// Returns `true` if the resolver reports that the host has no address, and `false` if the resolver is
+    /// unreachable. The standard library does not distinguish these cases, so this function repeats the
+    /// lookup.
     pub(super) async fn is_unknown_host(&self) -> bool {
         let host = self
             .name

@@ -1,9 +1,12 @@
-//! Which process may speak for a node, besides what its certificate says. It must have the state file that is known under the
-//! node's id, be the newest start of that file, and belong to a cluster that began as this one did.
+//! Decides whether a process with a valid certificate is accepted as the node that it claims to be.
 //!
-//! Every hello carries the uuid of the state file and a checksum of what the cluster began with, and each node writes down whom it
-//! met (`cluster_file.rs`). So an emptied, copied or rolled-back disk is refused by everyone who relied on it, also while the
-//! meta group has no quorum.
+//! The process must have the state file that is known under its node ID, must be the newest incarnation that
+//! started from that file, and must belong to a cluster that was founded with the same nodes and ranges as
+//! this one.
+//!
+//! Every hello carries the UUID of the state file and a checksum of the cluster's initial layout, and each
+//! node records the peers that it has met (`cluster_file.rs`). So every node that relied on a disk rejects an
+//! emptied, copied or rolled-back version of it, even while the meta group has no quorum.
 
 use crate::cluster::cluster_file::{ClusterFile, Founding, KnownPeer};
 use crate::cluster::disk_history::{self, DiskMismatch, NOT_TOLD, Start, short};
@@ -16,21 +19,24 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 use transport_quic::{Gate, MUST_END};
 
-/// What a node says of itself in every hello. Fields are only ever appended, and an older version leaves the last ones out.
+/// The identity that a node sends in every hello. Fields may only be appended, because older versions omit
+/// the last ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Introduction {
-    /// What the cluster began with, as a checksum: alike on all its nodes, those that joined later included.
+    /// The checksum of the cluster's initial nodes and ranges. It is equal on all nodes of the cluster,
+    /// including those that joined later.
     pub(crate) origin: u32,
-    /// The uuid of the state file.
+    /// The UUID of the node's state file.
     pub(crate) file: u128,
-    /// The newest rules it applies commands by.
+    /// The highest feature level that the node supports.
     pub(crate) rules: u16,
-    /// Its starts, the last one its own. Empty: an older version does not tell.
+    /// The node's recent process starts, ending with the current one. Empty if the node runs an older
+    /// version, which does not send them.
     pub(crate) starts: Vec<Start>,
 }
 
 impl Introduction {
-    /// What a node says with this file.
+    /// Creates the introduction of a node whose state file has the UUID `file`.
     pub(crate) fn of(origin: u32, file: [u8; 16], starts: Vec<Start>) -> Introduction {
         Introduction {
             origin,
@@ -40,7 +46,8 @@ impl Introduction {
         }
     }
 
-    /// None: nothing that a node says.
+    /// Decodes an introduction, with defaults for the fields that older versions omit. Returns `None` if the
+    /// bytes are malformed.
     fn decode(said: &[u8]) -> Option<Introduction> {
         let ((origin, file), appended) = postcard::take_from_bytes(said).ok()?;
         let appended = postcard::take_from_bytes(appended);
@@ -53,12 +60,13 @@ impl Introduction {
         })
     }
 
-    /// The bytes to say.
+    /// Encodes the introduction for a hello.
     pub(crate) fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(self).expect("plain data always has a byte form")
     }
 
-    /// The starts it tells of, or what the hello says of this one.
+    /// Returns the starts that the peer sent. If it sent none, returns only the current start, built from the
+    /// fields of its hello.
     fn starts(&self, incarnation: u64, process: u64) -> Vec<Start> {
         let hello = || Start {
             incarnation,
@@ -72,7 +80,7 @@ impl Introduction {
     }
 }
 
-/// The checksum of what a cluster began with: its nodes and its groups, not their addresses.
+/// Returns the cluster's origin, a checksum of its initial node IDs and groups. Addresses are not included.
 pub(crate) fn origin(founding: &Founding) -> u32 {
     let nodes = founding.nodes.keys().flat_map(|node| node.0.to_be_bytes());
     let groups = founding
@@ -82,13 +90,14 @@ pub(crate) fn origin(founding: &Founding) -> u32 {
     crc32fast::hash(&nodes.chain(groups).collect::<Vec<u8>>())
 }
 
-/// The gate of one node.
+/// The `Gate` with which this node's transport accepts or rejects peers.
 pub(crate) struct Admission {
     pub(crate) origin: u32,
     pub(crate) cluster_file: Arc<ClusterFile>,
-    /// Told when a node called that is not known here.
+    /// Notified when an unknown node connects.
     pub(crate) unknown_nodes: Arc<Notify>,
-    /// A node of another cluster, of the same CA, that knows this one.
+    /// The first unknown node that connected from a different cluster with the same CA. That cluster lists
+    /// this node as a member.
     pub(crate) rival: Arc<OnceLock<NodeId>>,
 }
 
@@ -116,8 +125,8 @@ impl Gate for Admission {
         let Some(theirs) = Introduction::decode(introduction) else {
             return;
         };
-        // Only a disk that is known to lack something is kept out for good. Another one may be the node's own, on a new machine, while
-        // what is left of the old one still answers.
+        // Ban a disk permanently only if it is known to lack log records. Any other disk may be the node's
+        // real one on a new machine, while the process on the old machine still responds.
         let starts = theirs.starts(incarnation, process);
         let heard = self.cluster_file.met(node).map_or(0, |met| met.record);
         if starts.last().is_some_and(|start| start.record < heard) {
@@ -137,12 +146,16 @@ impl Gate for Admission {
         introduction: &[u8],
     ) -> Result<(), String> {
         let Some(theirs) = Introduction::decode(introduction) else {
-            return Err(format!("node {} does not introduce itself", node.0));
+            return Err(format!(
+                "node {} did not introduce itself: its hello has no valid identity",
+                node.0
+            ));
         };
         if theirs.origin != self.origin {
             return Err(format!(
-                "node {} began with another cluster: all nodes of a new one are started with the same \
-                 --initial-cluster, --ranges and --split-keys; later ones join with an empty data directory",
+                "node {} belongs to another cluster. Start all nodes of a new cluster with the same \
+                 --initial-cluster, --ranges and --split-keys, and join later nodes with an empty data \
+                 directory",
                 node.0
             ));
         }
@@ -172,14 +185,15 @@ impl Gate for Admission {
 }
 
 impl KnownPeer {
-    /// Whether the node that is known so may introduce itself so.
+    /// Checks the identity that a peer has `shown` against this record of it, and returns an error if the
+    /// disk does not match.
     fn judge(&self, shown: &KnownPeer) -> Result<(), DiskMismatch> {
         let is_barred = |start: &Start| self.copies.contains(&start.process);
         if self.file != shown.file {
             Err(DiskMismatch::File)
         } else if shown.starts.iter().any(is_barred) {
             Err(DiskMismatch::Forgot(
-                "comes with a disk that was refused before".to_owned(),
+                "uses a disk that was refused before".to_owned(),
             ))
         } else {
             disk_history::compare(&self.starts, self.incarnation, self.record, &shown.starts)
@@ -194,7 +208,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::path::Path;
 
-    /// Of node 1.
+    /// Returns the admission gate of node 1.
     fn admission(directory: &Path) -> Admission {
         Admission {
             origin: 7,
@@ -204,7 +218,7 @@ mod tests {
         }
     }
 
-    /// The disk of node 2, as far as its starts go.
+    /// A data directory of node 2 that holds only its history of starts.
     struct Disk(tempfile::TempDir);
 
     impl Disk {
@@ -222,7 +236,7 @@ mod tests {
             copy
         }
 
-        /// What it says at its next start, with so much of the log.
+        /// Records a start with a log that ends at `record`, and returns the encoded introduction.
         fn start(&self, incarnation: u64, record: u64) -> Vec<u8> {
             let cluster_file = ClusterFile::open(self.0.path(), NodeId(2)).unwrap();
             Introduction::of(7, [2; 16], cluster_file.begin(incarnation, record).unwrap()).encode()
@@ -247,7 +261,7 @@ mod tests {
         let right = disk.start(2, 50);
         assert_eq!(admit(&later, 2, &right), None);
         assert_eq!(admit(&later, 2, &right), None);
-        // However long its log grows meanwhile.
+        // The old copy stays rejected, however long its log grows.
         assert_eq!(admit(&later, 4, &old.start(4, 999)), Some(true));
     }
 

@@ -9,16 +9,16 @@ use flotilla_client::{NodeRow, Tls};
 use multiraft::NodeId;
 use tokio::task::JoinSet;
 
-/// What a node finds at the address that it advertises.
+/// The result of probing the address that a node advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Occupant {
-    /// The node itself.
+    /// The probing node itself answers at the address.
     Own,
     /// No answer arrives. The host may be down, or the network may not let this host reach its own public address.
     Silent,
     /// Nothing listens there, or the name has no address.
     Nothing,
-    /// The node with this ID.
+    /// Another node, which has this ID, answers at the address.
     Other(u64),
 }
 
@@ -30,10 +30,11 @@ pub(super) struct Advertised {
 }
 
 impl Advertised {
-    /// Finds out what listens at the address.
+    /// Finds out which node, if any, listens at the advertised address.
     ///
     /// # Errors
-    /// Another node answers there.
+    ///
+    /// Fails if another node answers there.
     pub(super) async fn check(&self, tls: &Tls) -> Result<Occupant, Failure> {
         let mut asked = JoinSet::new();
         for endpoint in resolve(std::slice::from_ref(&self.address)).await.0 {
@@ -57,8 +58,9 @@ impl Advertised {
         Err(Failure::new(Code::Configuration, message).hint(hint))
     }
 
-    /// Returns the reason not to join yet if one of `members` has the address, at which the caller has `found`
-    /// nothing or silence. Silence at the address of a member that is down is no reason, because this may be its successor.
+    /// Returns a reason not to join yet if one of `members` has the advertised address. `found` is the result
+    /// of probing that address, either `Nothing` or `Silent`. Silence at the address of a member that is down
+    /// is no conflict, because this node may be replacing that member.
     pub(super) async fn conflict(&self, members: &[NodeRow], found: Occupant) -> Option<String> {
         let ours = addresses_of(&self.address).await;
         for member in members

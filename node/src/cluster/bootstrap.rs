@@ -1,5 +1,7 @@
-//! What a start begins with: the ranges that the store holds and, for as long as not all of them are born, what the
-//! cluster was founded with. After the first start the options say nothing about ranges any more.
+//! Determines which replicas a node has when it starts.
+//!
+//! These are the replicas in the store, plus any initial replicas of the cluster that have not been created
+//! durably yet. After the first start, the options no longer affect the ranges.
 
 use crate::cluster::admission;
 use crate::cluster::cluster_file::{ClusterFile, Founding};
@@ -10,25 +12,26 @@ use multiraft::host::{Metrics, Raft};
 use multiraft::{Birth, Index, NodeId, RestoredGroup};
 use std::sync::Arc;
 
-/// What a start works with.
+/// The cluster identity and the replicas that a node starts with.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
-    /// What all nodes of the cluster introduce themselves with.
+    /// The checksum that identifies the cluster in the hello of every node.
     pub(crate) origin: u32,
-    /// What the cluster began with; None: this node joined later.
+    /// The cluster's initial nodes and ranges, or `None` if this node joined later.
     pub(crate) founding: Option<Founding>,
-    /// The meta group, as it was heard last.
+    /// The last known descriptor of the meta group.
     meta: Option<RangeDescriptor>,
-    /// Ranges with a replica on this node, those about to be born included.
+    /// The ranges with a replica on this node, including replicas that are about to be created.
     pub(crate) here: Vec<RangeDescriptor>,
-    /// Replicas that must be born on this node.
+    /// The initial replicas that this node still has to create.
     pub(crate) births: Vec<Birth>,
-    /// No start will look for missing ones again.
+    /// Whether all initial replicas were created durably, so that no start creates missing ones again.
     pub(crate) is_confirmed: bool,
 }
 
 impl Bootstrap {
-    /// Of a node that belongs to a cluster.
+    /// Builds the bootstrap state from `cluster.json` and the `stored` groups. The node must already belong
+    /// to a cluster.
     pub(crate) fn find(
         options: &NodeOptions,
         cluster_file: &ClusterFile,
@@ -73,7 +76,7 @@ impl Bootstrap {
         }
     }
 
-    /// Every range that is known, the older ones first.
+    /// Returns every known range descriptor. Descriptors from older sources come first.
     pub(crate) fn known(&self) -> Vec<RangeDescriptor> {
         let begun = self
             .founding
@@ -83,8 +86,8 @@ impl Bootstrap {
     }
 }
 
-/// The ranges in the store. A replica that was made by a member's first message and got no snapshot before the process
-/// ended has no descriptor yet: it is no range here until then.
+/// Returns the descriptors of the stored groups. A replica has no descriptor if a peer's first message
+/// created it and the process exited before its first snapshot arrived. Such replicas are skipped.
 fn described(stored: &[RestoredGroup]) -> Result<Vec<RangeDescriptor>, Failure> {
     let stored = stored.iter().filter(|group| !group.descriptor.is_empty());
     stored
@@ -93,22 +96,25 @@ fn described(stored: &[RestoredGroup]) -> Result<Vec<RangeDescriptor>, Failure> 
         .map_err(|error| Failure::new(Code::Corruption, error.to_string()))
 }
 
-/// Writes down that all births are done, once a checkpoint holds them: from then on a replica that is not in the store
-/// was removed, and must not come back. Until then every start orders what is missing.
+/// Waits until a checkpoint holds the initial replicas in `born`, and records that in `cluster.json`.
+///
+/// Until then, every start creates the initial replicas that are missing. Afterwards, a replica that is not
+/// in the store was removed and must not be created again.
 pub(crate) async fn confirm(born: Vec<Raft>, cluster_file: Arc<ClusterFile>) {
     for raft in born {
         let mut metrics = raft.metrics();
         let has_applied = |status: &Metrics| status.as_ref().is_some_and(|status| status.applied > Index(0));
         if metrics.wait_for(has_applied).await.is_err() || raft.snapshot().await.is_err() {
-            return; // the node stops: the next start goes on
+            return; // the node is stopping, and the next start continues
         }
     }
     if let Err(error) = cluster_file.born() {
-        tracing::warn!(%error, "the next start looks again whether all ranges are there");
+        tracing::warn!(%error, "cannot record that the initial replicas exist; the next start checks them again");
     }
 }
 
-/// Other nodes than those of the first start are a mistake; other ranges may be left over, and have no effect.
+/// Compares the options with the cluster's initial layout. Different nodes are an error. Different ranges may
+/// be leftover options, so they are only logged.
 fn compare(options: &NodeOptions, known: &Founding) -> Result<(), Failure> {
     let list = |nodes: &mut dyn Iterator<Item = &NodeId>| {
         let ids: Vec<String> = nodes.map(|node| node.0.to_string()).collect();
@@ -119,17 +125,18 @@ fn compare(options: &NodeOptions, known: &Founding) -> Result<(), Failure> {
     if !given.is_empty() && given != known_nodes {
         return Err(Failure::new(
             Code::Configuration,
-            format!("the cluster began with nodes {known_nodes}, --initial-cluster names {given}"),
+            format!("the cluster was founded with nodes {known_nodes}, but --initial-cluster lists {given}"),
         )
         .hint(
-            "leave --initial-cluster out after the first start (for `dev`: give the same --nodes); other nodes join with \
-             --join, and an empty data directory",
+            "omit --initial-cluster after the first start (for `dev`, pass the same --nodes). To add a \
+             node, start it with --join and an empty data directory",
         ));
     }
     let (given, ranges) = (options.boundaries().len() + 1, known.placement.ranges.len());
     if given != ranges {
         tracing::info!(
-            "the cluster began with {ranges} ranges: what --ranges and --split-keys say ({given}) has no effect"
+            "--ranges and --split-keys have no effect after the first start (initial ranges: {ranges}, \
+             requested now: {given})"
         );
     }
     Ok(())
@@ -225,7 +232,7 @@ mod tests {
         for members in ["1=a:1", "1=a:1,2=b:1,3=c:1,4=d:1"] {
             let failure = compare(&options(members), &known).unwrap_err();
             assert_eq!(failure.code, Code::Configuration);
-            assert!(failure.message.contains("began with nodes 1,2,3,"), "{failure}");
+            assert!(failure.message.contains("founded with nodes 1,2,3,"), "{failure}");
         }
     }
 }

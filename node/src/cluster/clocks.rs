@@ -1,10 +1,13 @@
-//! Whether the wall clocks of the nodes agree. A deadline that is given as a date is as right as the clock of the node that leads
-//! the range. So a node whose clock is far from those of most others reports it, lets the others lead (`ranges/step_aside.rs`), and goes by
-//! their time meanwhile. Of two clocks nobody can say which one is right, so the difference is only reported. The time that a node
-//! uses when it starts is decided in `pace/confirmation.rs`.
+//! Compares the wall clocks of the nodes, and detects a node whose clock is wrong.
 //!
-//! When most clocks are set at once, the nodes follow only after a while. A range's time never goes back: one that went an hour forward
-//! with them would stay ahead for days, and no clock could tell its next leader how much time has passed since its last entry.
+//! An absolute expiry time is only as accurate as the clock of the range's leader. So a node whose clock is
+//! far from the majority's reports that, transfers its leadership (`ranges/step_aside.rs`), and uses the
+//! majority's time meanwhile. With only two clocks it is impossible to tell which is right, so the difference
+//! is only reported. `range_clock/confirmation.rs` decides which time a node uses after it starts.
+//!
+//! If most clocks are stepped at once, the nodes adopt the new time only after a delay, because a range's
+//! time never goes back. A range that followed a mistaken step of one hour would stay ahead for days, and its
+//! next leader could not tell from any clock how much time has passed since the last entry.
 
 use crate::apply::Expiries;
 use crate::cluster::cluster_file::ClusterFile;
@@ -27,25 +30,26 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use transport_quic::Transport;
 
-/// A clock is wrong that is further than this from the middle one, in milliseconds: machines that nobody synchronises differ by as much
-/// after a few days.
+/// A clock counts as wrong if it differs from the median by more than this many milliseconds. Unsynchronised
+/// machines drift that far within a few days.
 pub(super) const WRONG_MS: i64 = 10_000;
-/// It is right again when it is as near as this.
+/// A wrong clock counts as right again once it is within this many milliseconds of the median.
 const RIGHT_MS: i64 = WRONG_MS / 2;
-/// What most wall clocks were set to is believed when it has lasted so long.
+/// How long a step of most wall clocks must persist before the nodes adopt the new time.
 const LASTING: Duration = Duration::from_secs(60);
-/// A node changes its mind about its clock after so many looks in a row.
+/// The number of consecutive comparisons that must agree before a node changes the verdict on its own clock.
 const LOOKS: u32 = 3;
 /// How often the clocks are compared.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// What a node said longer ago does not count.
+/// The age at which a heartbeat is too old to be used in a comparison.
 const FRESH: Duration = Duration::from_secs(5);
-/// An answer that took longer tells the time only roughly. It is used only to confirm the time after a start.
+/// A heartbeat with a round trip of at least this duration gives only a rough time. It is used only to
+/// confirm the time after a start.
 const TOOK_MAX: Duration = Duration::from_secs(1);
 /// How often a node that waits for a confirmed time checks its timeout.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the number of nodes in the cluster as far as `node` knows, including itself.
+/// Returns the number of nodes that `node` knows in the cluster, including itself.
 pub(crate) fn cluster_size(cluster_file: &ClusterFile, node: NodeId) -> usize {
     let others = cluster_file.nodes().into_keys();
     1 + others
@@ -67,13 +71,13 @@ pub(crate) fn refusal_while_waiting(view: &View, group: GroupId) -> Refusal {
     }
 }
 
-/// Compares the clocks of the nodes that are linked.
+/// The background task that compares this node's wall clock with those of its linked peers.
 pub(crate) struct Clocks {
     pub(crate) node: NodeId,
     pub(crate) clock: HostClock,
-    /// What the other nodes said last.
+    /// The latest heartbeat of each other node.
     pub(crate) heartbeats: watch::Receiver<Heartbeats>,
-    /// What goes by this node's clock.
+    /// The node's corrected time, and the key expiry that depends on it.
     pub(crate) expiries: Arc<Expiries>,
     pub(crate) view: View,
     pub(crate) fitness: Arc<Fitness>,
@@ -82,17 +86,20 @@ pub(crate) struct Clocks {
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) transport: Weak<Transport>,
     pub(crate) confirmation: Mutex<Confirmation>,
-    /// As of the last look.
+    /// The result of the latest comparison.
     pub(crate) compared: Mutex<Compared>,
     pub(crate) step: Mutex<Step>,
 }
 
-/// Since when most wall clocks show another time than most nodes go by.
+/// The time at which the majority's wall clocks began to differ from the time that the majority uses. `None`
+/// while they agree.
 #[derive(Debug, Default)]
 pub(crate) struct Step(Option<Instant>);
 
 impl Step {
-    /// The time to go by: `shown` by the middle wall clock, or the one that most nodes have `kept`, if they agree on one.
+    /// Returns the time to use. `shown` is the median wall clock, and `kept` is the time that a majority
+    /// currently uses, if there is one. If the two differ, returns `kept` until the difference has persisted
+    /// for `LASTING`.
     fn believed(&mut self, shown: i64, kept: Option<i64>, now: Instant) -> i64 {
         let Some(kept) = kept.filter(|kept| (kept - shown).abs() > RIGHT_MS) else {
             self.0 = None;
@@ -121,10 +128,11 @@ fn nearest_possible(own: i64, measured: i64, round_trip: Duration) -> i64 {
     own.clamp(measured.saturating_sub(error), measured.saturating_add(error))
 }
 
-/// How far each clock is ahead of the middle one, in milliseconds, and what is to be thought of it.
+/// For each node, the milliseconds by which its clock is ahead of the median, and the verdict on that clock.
 type Compared = BTreeMap<NodeId, (i64, ClockVerdict)>;
 
-/// Compares clocks, each known by how far it is ahead of the same other one. None: there is none.
+/// Compares clocks that are given as offsets from a common reference. Returns the median and the verdicts, or
+/// `None` if `clocks` is empty.
 fn compare(clocks: &BTreeMap<NodeId, i64>) -> Option<(i64, Compared)> {
     let mut sorted: Vec<i64> = clocks.values().copied().collect();
     sorted.sort_unstable();
@@ -142,21 +150,21 @@ fn compare(clocks: &BTreeMap<NodeId, i64>) -> Option<(i64, Compared)> {
     Some((middle, compared.collect()))
 }
 
-/// What this node thinks of its own clock: it changes its mind when it has seen the same a few times.
+/// This node's verdict on its own clock. It changes only after `LOOKS` consecutive comparisons contradict it.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Standing {
     is_wrong: bool,
     is_unclear: bool,
-    /// Looks in a row that spoke against it.
+    /// The number of consecutive comparisons that contradicted the current verdict.
     against: u32,
 }
 
 impl Standing {
-    /// True: it changed.
+    /// Records the result of one comparison. Returns `true` if the verdict changed.
     fn look(&mut self, ahead_ms: i64, verdict: ClockVerdict) -> bool {
         let now = match verdict {
             ClockVerdict::Wrong => (true, false),
-            // It stays wrong until it is near again, and while nobody can say.
+            // A wrong clock stays wrong until it is within `RIGHT_MS`, and also while the verdict is unclear.
             ClockVerdict::Right => (self.is_wrong && ahead_ms.abs() > RIGHT_MS, false),
             ClockVerdict::Unclear => (self.is_wrong, true),
         };
@@ -174,7 +182,7 @@ impl Standing {
 }
 
 impl Clocks {
-    /// What there is to tell, by node.
+    /// Returns each node's clock offset and verdict from the latest comparison.
     pub(crate) fn rows(&self) -> Vec<ClockRow> {
         let compared = self.compared.lock().unwrap_or_else(PoisonError::into_inner);
         let row = |(node, &(ahead_ms, verdict)): (&NodeId, _)| ClockRow {
@@ -196,7 +204,7 @@ impl Clocks {
         confirmation.confidence()
     }
 
-    /// Compares the clocks, and lets keys expire by them. Runs until it is dropped.
+    /// Compares the clocks periodically and removes expired keys. Runs until the future is dropped.
     pub(crate) async fn run(&self) {
         self.wait_for_time().await;
         tokio::select! {
@@ -210,7 +218,8 @@ impl Clocks {
         let mut heartbeats = self.heartbeats.clone();
         self.look();
         while self.confidence() == Confidence::Waiting {
-            // The sender outlives this task, and a timeout is one more reason to compare.
+            // The sender outlives this task. The clocks are compared after a timeout too, so the result is
+            // ignored.
             let _ = tokio::time::timeout(CONFIRMATION_INTERVAL, heartbeats.changed()).await;
             self.look();
         }
@@ -230,7 +239,8 @@ impl Clocks {
         }
     }
 
-    /// Compares the clocks as they are now.
+    /// Compares the clocks using the latest heartbeats, updates the node's time and the metric, and returns
+    /// the result.
     fn look(&self) -> Compared {
         let (now, shown) = (self.clock.now(), self.clock.stamp());
         let wall = &self.expiries.wall;
@@ -277,7 +287,7 @@ impl Clocks {
             .upgrade()
             .map_or(0, |transport| live_peers(&transport).len());
         let (node, compared) = (self.node.0, clocks.len());
-        // A linked node will tell its time, so this node does not settle for its own clock meanwhile.
+        // A linked peer will soon report its time, so do not fall back to this node's own clock yet.
         let expects_a_clock = linked > 0 && compared == 1;
         let evidence = Evidence {
             clocks,
@@ -308,17 +318,19 @@ impl Clocks {
         match standing {
             Standing { is_unclear: true, .. } => tracing::warn!(
                 node,
-                "the wall clocks of the nodes differ, and too few are alike to say which ones are right: see `flotilla status`"
+                "the wall clocks of the nodes differ, and no majority agrees on the time; see `flotilla \
+                 status` and synchronise the clocks"
             ),
             Standing { is_wrong: true, .. } => tracing::warn!(
                 node,
                 ahead_ms,
-                "this node's wall clock is wrong by those of most others: it lets them lead until it is set right"
+                "this node's wall clock differs from the majority's; the node gives up leadership until its \
+                 clock is corrected"
             ),
             _ => tracing::info!(
                 node,
                 ahead_ms,
-                "this node's wall clock agrees with those of most others again"
+                "this node's wall clock agrees with the majority's again"
             ),
         }
     }

@@ -1,6 +1,7 @@
-//! What a node remembers of its cluster beside its store: what the cluster began with, and where the others are. One small
-//! JSON file, replaced whole: a crash leaves the old text or the new one. It does not say who is a member of which group: that is
-//! in the store.
+//! Reads and writes `cluster.json`, in which a node records its cluster's initial layout and its peers.
+//!
+//! The file is small and is replaced atomically, so a crash leaves either the old or the new contents. The
+//! membership of each Raft group is kept in the store, not here.
 
 use crate::cluster::disk_history::{STARTS_MAX, Start, short};
 use crate::cluster::messages::Welcome;
@@ -23,57 +24,61 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Its name in the data directory.
+/// The name of the file in the data directory.
 const FILE: &str = "cluster.json";
-/// Of a node whose logs the first version understands.
+/// The file format while the logs contain only commands that 0.1.0 understands.
 const FORMAT: u32 = 1;
-/// The same text where newer rules are in use: the first version knows no other form than its own, and would skip commands.
+/// The file format once a newer feature level is in use. The layout is unchanged, but 0.1.0 rejects this
+/// number, which keeps it from skipping commands that it does not know.
 const FORMAT_WITH_LEVEL: u32 = 2;
-/// On a full disk it is tried again this often whether newer rules can be written down.
+/// The pause before the node retries recording a newer feature level after the write failed, as on a full
+/// disk.
 const RULES_PAUSE: Duration = Duration::from_secs(10);
-/// A node that no process with today's rules ever met is taken for gone after this long, and does not keep newer rules out of use. If it
-/// comes back with older ones, it is refused until it is upgraded.
+/// A node that has not connected during this much uptime is presumed gone, and stops blocking a newer feature
+/// level. If it returns with an older level, it is rejected until it is upgraded.
 const GONE_AFTER: Duration = Duration::from_secs(3600);
-/// The incarnation that marks a node as declared lost. No disk reaches it, so older versions refuse the node too. JSON tools can read it.
+/// The incarnation that marks a node as declared lost. No disk reaches it, so older versions reject the node
+/// too. It is the largest integer that all JSON tools read exactly.
 const LOST: u64 = (1 << 53) - 1;
-/// How many copies of one node's disk are remembered.
+/// The maximum number of rejected disk copies that are remembered for each peer.
 const COPIES_MAX: usize = 16;
-/// What to do with a cluster that was begun by mistake.
-const EMPTY_IT: &str = "the old cluster refuses this node's id from now on: make a certificate with an unused id, empty the data \
-                        directory, and start with --join HOST:PORT (docs/operations.md)";
+/// The hint for a node that founded a new cluster by mistake.
+const EMPTY_IT: &str = "the old cluster rejects this node's ID permanently. Create a certificate with an \
+     unused ID, empty the data directory, and start with --join HOST:PORT (see docs/operating/nodes.md)";
 
-/// The text.
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
     format: u32,
-    /// None: this node did not begin with the cluster.
+    /// The cluster's initial nodes and ranges, or `None` if this node is not one of the founders.
     founding: Option<FoundingText>,
-    /// Of a node that joined: what all nodes of the cluster introduce themselves with.
+    /// The origin checksum of the cluster, if this node joined it after it was founded.
     #[serde(default)]
     joined: Option<u32>,
-    /// The meta group's descriptor as it was heard last, as hex digits.
+    /// The last known descriptor of the meta group, in hexadecimal.
     #[serde(default)]
     meta: Option<String>,
-    /// The other nodes, as they were met.
+    /// The known nodes of the cluster, by node ID.
     #[serde(default)]
     met: BTreeMap<u64, KnownPeer>,
-    /// The rules that commands in the logs need: nodes that apply them by older ones are refused.
+    /// The feature level that the commands in the logs require. Nodes with a lower level are rejected.
     #[serde(default)]
     rules: u16,
-    /// This node's own last starts.
+    /// The most recent process starts of this node.
     #[serde(default)]
     starts: Vec<Start>,
-    /// The node came to its cluster with a version that splits a range early when it holds most of the data. Clusters that began
-    /// with an older one keep the ranges that they are used to.
+    /// Whether the node splits a range early if that range holds most of the data. This is `false` if the
+    /// node entered its cluster with an older version, so that existing clusters keep their ranges.
     #[serde(default)]
     spreads: bool,
-    /// Why the cluster that this node began must not be used.
+    /// The reason why the cluster that this node founded must not be used, if it was abandoned.
     #[serde(default)]
     given_up: Option<String>,
-    /// The longest that a replica of this node ever promised to follow nobody else than its leader, in milliseconds.
+    /// The longest lease promise that a replica on this node may ever have made, in milliseconds. During such
+    /// a promise, the replica supports no other leader.
     #[serde(default)]
     pledge_ms: u64,
-    /// Nodes that have left the cluster for good.
+    /// The nodes that have left the cluster permanently.
     #[serde(default)]
     left: BTreeSet<u64>,
     /// The part of a recovery that the meta group has not confirmed yet.
@@ -84,41 +89,43 @@ pub(crate) struct Notes {
     isolated: Option<BTreeMap<u64, String>>,
 }
 
-/// A node that said hello, or that the meta group knows.
+/// The record of a peer that has sent a hello or that the meta group has listed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownPeer {
-    /// The uuid of its state file, as hex digits. It never changes: another file needs another node id.
+    /// The UUID of the peer's state file, in hexadecimal. It never changes, because a new state file requires
+    /// a new node ID.
     pub(crate) file: String,
-    /// The highest incarnation it was seen with.
+    /// The highest incarnation that the peer has presented.
     pub(crate) incarnation: u64,
-    /// Where it is reached, as the meta group told; empty: nobody did.
+    /// The peer's address according to the meta group, or empty if it is not known yet.
     #[serde(default)]
     pub(crate) address: String,
-    /// The rules it applied commands by when it was seen last; 0: it never was.
+    /// The feature level that the peer supported at its last hello, or 0 if it never sent one.
     #[serde(default)]
     pub(crate) rules: u16,
-    /// Its starts, as it told when it was seen last.
+    /// The recent process starts that the peer listed in its last hello.
     #[serde(default)]
     pub(crate) starts: Vec<Start>,
-    /// The newest durable record of its log that it told of. Written down now and then.
+    /// The newest log record that the peer has reported as durable. It is written to the file periodically.
     #[serde(default)]
     pub(crate) record: u64,
-    /// Processes that ran on a copy of its disk, or an older one.
+    /// The random IDs of processes that ran on a copied or rolled-back disk of the peer.
     #[serde(default)]
     pub(crate) copies: Vec<u64>,
 }
 
-/// What the cluster began with.
+/// The nodes and ranges with which the cluster was founded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Founding {
-    /// The nodes and where they are reached.
+    /// The founding nodes and their addresses.
     pub(crate) nodes: BTreeMap<NodeId, String>,
-    /// The ranges and their replicas.
+    /// The initial ranges and the placement of their replicas.
     pub(crate) placement: Placement,
 }
 
 impl Founding {
-    /// What a new cluster with these options begins with: with this node alone unless they name others.
+    /// Returns the initial layout of a new cluster with these options. Without `--initial-cluster`, this node
+    /// is the only member.
     pub(crate) fn of(options: &NodeOptions) -> Founding {
         let mut nodes: BTreeMap<NodeId, String> = options.initial_cluster.iter().cloned().collect();
         if nodes.is_empty() {
@@ -132,13 +139,14 @@ impl Founding {
     }
 }
 
-/// The same as text.
+/// A [`Founding`] in the form that is stored in `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct FoundingText {
     nodes: BTreeMap<u64, String>,
-    /// Every group's descriptor, as hex digits; the meta group's first.
+    /// The descriptor of every initial group in hexadecimal, starting with the meta group's.
     groups: Vec<String>,
-    /// This node's replicas of them are in a checkpoint: what is missing from then on was removed.
+    /// Whether a checkpoint holds this node's initial replicas. Once it does, a replica that is missing from
+    /// the store was removed.
     born: bool,
 }
 
@@ -157,7 +165,8 @@ impl Notes {
         met.starts.clear();
     }
 
-    /// A node's file is remembered once and for all, its address as it was told last.
+    /// Merges the meta group's record of a node. The UUID of its state file is stored only once, whereas its
+    /// address is updated.
     fn hear(&mut self, node: &NodeRecord) {
         if node.state == NodeState::Left {
             self.left.insert(node.member.node.0);
@@ -175,7 +184,8 @@ impl Notes {
 }
 
 impl KnownPeer {
-    /// A node with this file, seen with this incarnation at most.
+    /// Creates the record of a peer that has the state file `file` and has been seen with at most this
+    /// incarnation.
     pub(crate) fn of(file: u128, incarnation: u64) -> KnownPeer {
         KnownPeer {
             file: hex(&file.to_be_bytes()),
@@ -189,27 +199,27 @@ impl KnownPeer {
     }
 }
 
-/// The file and what stands in it.
+/// A handle to `cluster.json`, with its contents cached in memory.
 pub(crate) struct ClusterFile {
     path: PathBuf,
-    /// Whose it is.
+    /// The ID of the node that owns the file.
     node: NodeId,
     notes: Mutex<Notes>,
-    /// Held while the file is written: whoever only reads the notes does not wait for the disk.
+    /// Serializes writes of the file. It is separate from `notes` so that readers do not wait for the disk.
     writing: Mutex<()>,
-    /// As in the notes: asked for each command.
+    /// A copy of the required feature level in `notes`. It is atomic because it is read for every command.
     rules: AtomicU16,
-    /// When newer rules could not be written down: whoever asks does not try again at once.
+    /// The time of the last failed attempt to record a newer feature level. It delays the next attempt.
     unwritten: Mutex<Option<Instant>>,
     heard: Mutex<Heard>,
 }
 
-/// What the others told, and is not written down yet.
+/// The information from peers that this process keeps in memory.
 struct Heard {
-    /// How far their logs are.
+    /// The newest durable log record that each peer has reported.
     records: BTreeMap<u64, u64>,
     has_grown: bool,
-    /// Those that said hello to this process, which began then.
+    /// The peers that have sent a hello to this process, which started at `since`.
     met: BTreeSet<u64>,
     since: Instant,
 }
@@ -226,7 +236,7 @@ impl Default for Heard {
 }
 
 impl ClusterFile {
-    /// Reads the file; without one nothing is known yet.
+    /// Reads `cluster.json` from `directory`. A missing file is treated as empty.
     pub(crate) fn open(directory: &Path, node: NodeId) -> Result<ClusterFile, Failure> {
         let path = directory.join(FILE);
         let notes = match std::fs::read(&path) {
@@ -262,15 +272,21 @@ impl ClusterFile {
         })
     }
 
-    /// The store was opened, and found so: this start is remembered. Returns the last ones. The error: the file is older than
-    /// this file, or what it holds must not be used.
+    /// Records a process start at which the store's log ends at `record`. Returns the most recent starts,
+    /// including this one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is older than `cluster.json`, if the cluster was abandoned, or if the logs require
+    /// a newer feature level.
     pub(crate) fn begin(&self, incarnation: u64, record: u64) -> Result<Vec<Start>, Failure> {
         let notes = self.lock().clone();
         if let Some(why) = notes.given_up {
             return Err(Failure::new(Code::Identity, why).hint(EMPTY_IT));
         }
         if notes.rules > CURRENT_LEVEL {
-            let message = "a newer version of flotilla ran here, and its logs have commands that this one does not know";
+            let message = "a newer version of flotilla has used this data directory, and its logs contain \
+                 commands that this version does not support";
             return Err(Failure::new(Code::NewerFormat, message).hint("start the newer version"));
         }
         let start = Start {
@@ -282,31 +298,34 @@ impl ClusterFile {
             && (last.incarnation >= incarnation || last.record > record)
         {
             let message = format!(
-                "the store is older than {} beside it, which knows of start {} with record {} of the log (this would be \
-                 start {incarnation} with record {record}): it was copied or rolled back, and has forgotten what the node \
-                 promised",
+                "the store was copied or rolled back, and has lost acknowledged state: {} records \
+                 incarnation {} with log record {}, but the store would start incarnation {incarnation} \
+                 with record {record}",
                 self.path.display(),
                 last.incarnation,
                 last.record
             );
             return Err(Failure::new(Code::Identity, message).hint(
-                "bring the newest data directory back, whole, or replace this node: docs/operations.md",
+                "restore the complete, newest data directory, or replace this node (see \
+                 docs/operating/disks.md)",
             ));
         }
         let mut starts = notes.starts;
         starts.push(start);
         starts.drain(..starts.len().saturating_sub(STARTS_MAX));
-        // A node without space starts, and serves reads. That a start is missing here misleads nobody.
+        // A node with a full disk must still start and serve reads. A start that is missing from the file
+        // does no harm.
         if let Err(error) = self.change(|notes| notes.starts.clone_from(&starts)) {
-            tracing::warn!(%error, path = %self.path.display(), "it is not written down that this node was started");
+            tracing::warn!(%error, path = %self.path.display(), "cannot record this start of the node");
         }
         Ok(starts)
     }
 
-    /// The cluster that this node began is given up, now and at every later start.
+    /// Marks the cluster that this node founded as abandoned, so that every later start fails with the
+    /// message `why`.
     pub(crate) fn give_up(&self, why: &str) {
         if let Err(error) = self.change(|notes| notes.given_up = Some(why.to_owned())) {
-            tracing::error!(%error, path = %self.path.display(), "it is not written down that this cluster is given up");
+            tracing::error!(%error, path = %self.path.display(), "cannot record that this cluster is abandoned");
         }
     }
 
@@ -315,8 +334,11 @@ impl ClusterFile {
         crate::exit::directory::refused(&self.path, message, error)
     }
 
-    /// Whether commands that need these rules may be proposed: all known nodes have them. From the first yes on they are in
-    /// use, durably, and a node that comes with older ones is refused. Cheap once they are.
+    /// Returns `true` if commands of feature level `rules` may be proposed, which requires that all known
+    /// nodes support it.
+    ///
+    /// The first success durably records the level as in use, and nodes with a lower level are rejected from
+    /// then on. Later calls are cheap.
     pub(crate) fn use_level(&self, rules: u16) -> bool {
         if self.needed_level() >= rules {
             return true;
@@ -329,7 +351,7 @@ impl ClusterFile {
         self.all_have(rules, uptime) && self.need_rules(rules)
     }
 
-    /// All other nodes have these rules, or are gone.
+    /// Returns `true` if every other node supports the feature level `rules` or is gone.
     fn all_have(&self, rules: u16, uptime: Duration) -> bool {
         let (heard, notes) = (self.heard(), self.lock());
         let begun = notes.founding.iter().flat_map(|founding| founding.nodes.keys());
@@ -342,12 +364,13 @@ impl ClusterFile {
         })
     }
 
-    /// The rules that are in use; 0: the first ones.
+    /// Returns the feature level that is in use, or 0 if the cluster still uses the original commands only.
     pub(crate) fn needed_level(&self) -> u16 {
         self.rules.load(Ordering::Relaxed)
     }
 
-    /// These rules are in use in the cluster. False: that cannot be written down.
+    /// Records that the cluster uses the feature level `rules`. Returns `false` if the file cannot be
+    /// written.
     pub(crate) fn need_rules(&self, rules: u16) -> bool {
         if self.needed_level() >= rules {
             return true;
@@ -357,7 +380,7 @@ impl ClusterFile {
             notes.format = FORMAT_WITH_LEVEL;
         });
         if let Err(error) = &written {
-            tracing::warn!(%error, path = %self.path.display(), "newer forms of commands are not used yet");
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the new feature level, so newer commands are not used yet");
             *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
             return false;
         }
@@ -365,26 +388,29 @@ impl ClusterFile {
         true
     }
 
-    /// It was let in before newer rules came into use, and does not have them.
+    /// Returns `true` if `node` lacks the feature level in use. Such a node was admitted before the level was
+    /// raised.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
         let needed = self.needed_level();
         needed > 0 && self.lock().met.get(&node.0).is_some_and(|met| met.rules < needed)
     }
 
-    /// Why a node with these rules must not be let in.
+    /// Returns the reason to reject a node that supports only the feature level `rules`, or `None` if that
+    /// level suffices.
     pub(crate) fn too_old(&self, rules: u16) -> Option<String> {
         let needed = self.needed_level();
         let says = || {
             format!(
-                "runs an older version of flotilla, which does not know all commands in the logs of this cluster (rules \
-                 {rules}, {needed} are in use): start it with the version of the others"
+                "runs an older version of flotilla that does not support all commands in this cluster's \
+                 logs (it has feature level {rules}, but the cluster uses {needed}). Upgrade it to the \
+                 version of the other nodes"
             )
         };
         (rules < needed).then(says)
     }
 
-    /// Replicas may promise for this long to follow nobody else than their leader: a restart must know how long that may hold.
-    /// False: it cannot be written down.
+    /// Records that replicas may make lease promises of up to the duration `of`, because a restarted node
+    /// must know how long an earlier promise can last. Returns `false` if the file cannot be written.
     pub(crate) fn allow_pledges(&self, of: Duration) -> bool {
         let wanted = u64::try_from(of.as_millis())
             .unwrap_or(u64::MAX)
@@ -394,17 +420,18 @@ impl ClusterFile {
         }
         let written = self.change(|notes| notes.pledge_ms = wanted);
         if let Err(error) = &written {
-            tracing::warn!(%error, path = %self.path.display(), "no leases: it is not written down how long they last");
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the lease duration, so leases are disabled");
         }
         written.is_ok()
     }
 
-    /// The longest pledge that there ever was.
+    /// Returns the longest lease promise that a replica on this node may ever have made.
     pub(crate) fn pledge_max(&self) -> Duration {
         Duration::from_millis(self.lock().pledge_ms)
     }
 
-    /// What the cluster began with, and whether this node's part of it is born.
+    /// Returns the cluster's initial layout, and whether a checkpoint holds this node's initial replicas.
+    /// Returns `None` unless this node is a founder.
     pub(crate) fn founding(&self) -> Option<(Founding, bool)> {
         let text = self.lock().founding.clone()?;
         let groups = text.groups.iter().map(|text| descriptor(text));
@@ -423,34 +450,34 @@ impl ClusterFile {
         Some((founding, text.born))
     }
 
-    /// Whether this node met another member of its cluster.
+    /// Returns `true` if this node knows at least one other member of its cluster.
     pub(crate) fn knows_members(&self) -> bool {
         self.lock().met.keys().any(|node| *node != self.node.0)
     }
 
-    /// Whether this node belongs to a cluster.
+    /// Returns `true` if this node has founded or joined a cluster.
     pub(crate) fn belongs(&self) -> bool {
         self.lock().belongs()
     }
 
-    /// Whether this node splits a range early that holds most of the data.
+    /// Returns `true` if this node splits a range early when that range holds most of the data.
     pub(crate) fn spreads(&self) -> bool {
         self.lock().spreads
     }
 
-    /// What a node that joined introduces itself with.
+    /// Returns the origin checksum of the cluster that this node joined, or `None` if it has not joined one.
     pub(crate) fn joined(&self) -> Option<u32> {
         self.lock().joined
     }
 
-    /// The meta group's descriptor as it was heard last.
+    /// Returns the last known descriptor of the meta group.
     pub(crate) fn meta(&self) -> Option<RangeDescriptor> {
         let notes = self.lock();
         let meta = notes.meta.as_deref().map(descriptor);
         meta.map(|meta| meta.expect("checked when it was read"))
     }
 
-    /// Where the other nodes are reached, as the meta group told.
+    /// Returns the node addresses that the meta group last reported.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let notes = self.lock();
         let known = notes.met.iter().filter(|(_, met)| !met.address.is_empty());
@@ -459,7 +486,8 @@ impl ClusterFile {
             .collect()
     }
 
-    /// All nodes that were ever heard of, and where.
+    /// Returns the address of every node that was ever known. In an isolated copy, returns only the other
+    /// copies.
     pub(crate) fn nodes(&self) -> BTreeMap<NodeId, String> {
         if let Some(copies) = self.isolated() {
             return copies;
@@ -468,7 +496,7 @@ impl ClusterFile {
         begun.into_iter().flatten().chain(self.addresses()).collect()
     }
 
-    /// The node has joined a cluster: a restart needs nobody to tell.
+    /// Durably records that this node has joined a cluster, so that a restart does not have to join again.
     pub(crate) fn join(&self, welcome: &Welcome) -> Result<(), Failure> {
         self.write(|notes| {
             notes.joined = Some(welcome.origin);
@@ -479,7 +507,7 @@ impl ClusterFile {
         })
     }
 
-    /// Whether the node has left the cluster for good.
+    /// Returns `true` if `node` has left the cluster permanently.
     pub(crate) fn has_left(&self, node: NodeId) -> bool {
         self.lock().left.contains(&node.0)
     }
@@ -562,7 +590,8 @@ impl ClusterFile {
         })
     }
 
-    /// What the meta group tells of the nodes and of itself.
+    /// Records the nodes and the meta group's descriptor from `news`. Writes the file only if something
+    /// changed.
     pub(crate) fn hear(&self, news: &News) {
         let before = self.lock().clone();
         let mut after = before.clone();
@@ -578,11 +607,11 @@ impl ClusterFile {
             notes.meta = after.meta;
         });
         if let Err(error) = heard {
-            tracing::warn!(%error, path = %self.path.display(), "it is not written down where the nodes are");
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the addresses of the nodes");
         }
     }
 
-    /// The cluster begins with this: from now on a restart goes on with it, whatever its options say.
+    /// Durably founds a cluster with this layout. Later starts use it regardless of their options.
     pub(crate) fn found(&self, founding: &Founding) -> Result<(), Failure> {
         let nodes = founding.nodes.iter();
         let groups = founding.placement.groups();
@@ -594,14 +623,15 @@ impl ClusterFile {
         self.write(|notes| notes.founding = Some(text))
     }
 
-    /// The node comes to belong to a cluster: once, and durably, or not at all.
+    /// Applies `change`, which makes this node a member of a cluster. Fails without effect if the node
+    /// already is a member or the file cannot be written.
     fn write(&self, change: impl FnOnce(&mut Notes)) -> Result<(), Failure> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut notes = self.lock();
         if notes.belongs() {
             return Err(Failure::new(
                 Code::Conflict,
-                "this node belongs to a cluster already",
+                "this node already belongs to a cluster",
             ));
         }
         let mut new = notes.clone();
@@ -612,7 +642,7 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// This node's part of what the cluster began with is in a checkpoint.
+    /// Records that a checkpoint holds this node's initial replicas.
     pub(crate) fn born(&self) -> io::Result<()> {
         self.change(|notes| {
             if let Some(founding) = &mut notes.founding {
@@ -621,7 +651,7 @@ impl ClusterFile {
         })
     }
 
-    /// What is known of another node.
+    /// Returns the record of the peer `node`, including a reported log position that is not in the file yet.
     pub(crate) fn met(&self, node: NodeId) -> Option<KnownPeer> {
         let mut met = self.lock().met.get(&node.0).cloned()?;
         let heard = self.heard().records.get(&node.0).copied();
@@ -629,7 +659,8 @@ impl ClusterFile {
         Some(met)
     }
 
-    /// A node told how far its log is durable. Known at once, and written down by [`keep_records`](ClusterFile::keep_records).
+    /// Records in memory that the log of `node` is durable up to `record`.
+    /// [`keep_records`](ClusterFile::keep_records) writes it to the file later.
     pub(crate) fn hear_record(&self, node: NodeId, record: u64) {
         let mut heard = self.heard();
         let newest = heard.records.entry(node.0).or_default();
@@ -639,7 +670,7 @@ impl ClusterFile {
         }
     }
 
-    /// Writes down how far the others' logs are, if that is news.
+    /// Writes the reported log positions of the peers to the file, if any has advanced.
     pub(crate) fn keep_records(&self) {
         let records = {
             let mut heard = self.heard();
@@ -654,14 +685,17 @@ impl ClusterFile {
             }
         });
         if let Err(error) = kept {
-            tracing::warn!(%error, path = %self.path.display(), "it is not written down how far the other nodes' logs are");
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the log positions of the other nodes");
         }
     }
 
-    /// A process that told of these starts runs on a copy of the node's disk, or on an older one: it is refused from now on, and so
-    /// is whatever is started on that disk. One that grows again would else be taken in some day.
+    /// Permanently rejects the copied or rolled-back disk of `node` that reported these `starts`, including
+    /// later processes on that disk. Otherwise the disk would be accepted once its log had grown long enough.
     pub(crate) fn bar(&self, node: NodeId, starts: &[Start]) {
-        let process = starts.last().expect("its own").process;
+        let process = starts
+            .last()
+            .expect("the list includes the current start")
+            .process;
         let bar = |notes: &mut Notes| {
             if let Some(met) = notes.met.get_mut(&node.0) {
                 met.copies.push(process);
@@ -669,12 +703,12 @@ impl ClusterFile {
             }
         };
         let is_barred = self.met(node).is_some_and(|met| met.copies.contains(&process));
-        // 0: its number is not known.
+        // A process ID of 0 means that the ID is unknown.
         if process != 0
             && !is_barred
             && let Err(error) = self.change(bar)
         {
-            tracing::warn!(node = node.0, %error, path = %self.path.display(), "it is not written down which disk is a copy");
+            tracing::warn!(node = node.0, %error, path = %self.path.display(), "cannot record that a peer's disk is a copy");
         }
     }
 
@@ -682,7 +716,8 @@ impl ClusterFile {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Remembers what another node showed. As durable as the disk allows: in memory it is known in any case.
+    /// Records the identity that a peer presented in its hello. If the file cannot be written, the record is
+    /// still kept in memory.
     pub(crate) fn meet(&self, node: NodeId, shown: KnownPeer) {
         self.heard().met.insert(node.0);
         let meet = |notes: &mut Notes| {
@@ -695,11 +730,12 @@ impl ClusterFile {
             };
         };
         if let Err(error) = self.change(meet) {
-            tracing::warn!(node = node.0, %error, path = %self.path.display(), "it is not written down who was met");
+            tracing::warn!(node = node.0, %error, path = %self.path.display(), "cannot record the identity of a peer");
         }
     }
 
-    /// Durable when it returns Ok; on an error the file is as it was, and the next change writes this one, too.
+    /// Applies `change` in memory and writes the file durably. On an error the file keeps its old contents,
+    /// and the next successful write includes this change.
     fn change(&self, change: impl FnOnce(&mut Notes)) -> io::Result<()> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut notes = self.lock();
@@ -717,7 +753,7 @@ impl ClusterFile {
 fn understand(text: &[u8]) -> Result<Notes, String> {
     let notes: Notes = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if ![FORMAT, FORMAT_WITH_LEVEL].contains(&notes.format) {
-        return Err(format!("its format {} is not known", notes.format));
+        return Err(format!("unknown format {}", notes.format));
     }
     let groups = notes.founding.iter().flat_map(|founding| &founding.groups);
     let mut groups = groups.map(|text| descriptor(text));
@@ -725,22 +761,22 @@ fn understand(text: &[u8]) -> Result<Notes, String> {
     groups.try_for_each(|group| group.map(drop))?;
     notes.meta.as_deref().map(descriptor).transpose()?;
     match meta {
-        Some(meta) if meta.group != GroupId::META => Err("the meta group does not come first".to_owned()),
+        Some(meta) if meta.group != GroupId::META => Err("the first group is not the meta group".to_owned()),
         _ => Ok(notes),
     }
 }
 
 fn descriptor(text: &str) -> Result<RangeDescriptor, String> {
-    let bytes = unhex(text).ok_or("a descriptor is not in hex digits")?;
+    let bytes = unhex(text).ok_or("a range descriptor is not valid hexadecimal")?;
     RangeDescriptor::decode(&bytes).map_err(|error| error.to_string())
 }
 
 fn unreadable(path: &Path, why: &str) -> Failure {
     Failure::new(
         Code::Corruption,
-        format!("{} cannot be read: {why}", path.display()),
+        format!("cannot parse {}: {why}", path.display()),
     )
-    .hint("put a copy of it back, or replace this node")
+    .hint("restore the file from a copy, or replace this node (see docs/operating/nodes.md)")
 }
 
 fn save(path: &Path, notes: &Notes) -> io::Result<()> {
@@ -757,9 +793,9 @@ fn save(path: &Path, notes: &Notes) -> io::Result<()> {
 /// The work that a recovery leaves to the running node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unfinished {
-    /// The recovery has used ids below this one, so the meta group must not grant them.
+    /// The recovery has used the IDs below this one, so the meta group must not grant them.
     pub(crate) next_id: u64,
-    /// Ranges that no longer exist. They have no leader that could end their operations.
+    /// The ranges that the recovery removed. They have no leader that could complete their operations.
     pub(crate) removed: BTreeSet<u64>,
 }
 

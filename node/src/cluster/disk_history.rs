@@ -1,29 +1,34 @@
-//! Tells whether a node's disk was copied or rolled back. Each disk remembers the last starts of its process: their number, a
-//! random number of the process, and the newest record of the log that was found. The other nodes compare that with the starts
-//! that they saw, and with the newest durable record that the node told them of (`heartbeats.rs`).
+//! Detects that a node's disk was copied or rolled back.
 //!
-//! This shows an older copy however often it was started since. One of its starts has the number of a start that the others saw,
-//! and was another process; or it found less of the log than they had heard of. To compare only the number of the last start, or
-//! the length of the log, would not do: both grow again.
+//! Each disk records its most recent process starts. A start consists of an incarnation number, a random
+//! process ID, and the newest log record that the process found. Peers compare this history with the starts
+//! that they have seen, and with the newest record that the node has reported as durable (`heartbeats.rs`).
 //!
-//! So an older copy is refused by every node that knows more of it, and a process that is told so ends. Nodes that heard of
-//! nothing newer cannot know: a majority whose disks went back together is taken at its word.
+//! This exposes an older copy no matter how often it has been started since. Either one of its starts has an
+//! incarnation that the peers saw with a different process ID, or it found a shorter log than the node had
+//! reported. Comparing only the latest incarnation or the log length would not be enough, because both grow
+//! again.
+//!
+//! Every node that has seen a newer state therefore rejects the copy, and the rejected process exits. Nodes
+//! that have seen nothing newer cannot detect it. In particular, a majority whose disks were rolled back
+//! together is trusted.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use transport_quic::{MUST_END, PeerRejection};
 
-/// How many a node remembers and tells.
+/// The number of recent process starts that a node stores and sends in its hello.
 pub(crate) const STARTS_MAX: usize = 8;
 
-/// Where a node of an older version does not say how long its log is: no record is newer.
+/// The log position assumed for a node of an older version, which does not report one. No real record is
+/// newer.
 pub(crate) const NOT_TOLD: u64 = (1 << 53) - 1;
 
 /// The phrase that rejects a node whose state file is not the one that the cluster knows. Nodes of 0.1.1
 /// search for it, so it must not change.
 const OTHER_FILE: &str = "is known with another node file";
 
-/// The reason why another node rejected this one, as far as it decides what this node does next.
+/// The reason why another node rejected this one, classified by how this node must react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
     /// This node's disk is a copy or was rolled back, so the process must exit.
@@ -53,41 +58,45 @@ impl Rejection {
     }
 }
 
-/// A number of a process that every program can read and write as JSON.
+/// Reduces a random process ID to 53 bits, so that every JSON tool can read and write it exactly.
 pub(crate) fn short(number: u64) -> u64 {
     number >> 11
 }
 
-/// One start.
+/// One start of a node's process, as recorded on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Start {
-    /// Its number: one more than that of the start before.
+    /// The sequence number of the start, which is one more than that of the previous start.
     pub(crate) incarnation: u64,
-    /// Random: two starts of one number are told apart by it.
+    /// A random process ID. It distinguishes two starts with the same incarnation.
     pub(crate) process: u64,
-    /// The newest record of the log that it found.
+    /// The newest log record that the process found when it started.
     pub(crate) record: u64,
 }
 
-/// Why the process that tells of these starts, of which the last is its own, must not speak for its node.
+/// The reason why a process is not accepted as the node that it claims to be.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub(crate) enum DiskMismatch {
-    /// Its disk is not that of the node.
-    #[error("{OTHER_FILE}: a disk that was lost or emptied comes back as a new node, with an unused id")]
+    /// The process has a different state file from the one that is known for the node.
+    #[error("{OTHER_FILE}. If its disk was lost or emptied, add it again as a new node with an unused ID")]
     File,
-    /// It began before the newest one that was seen, and still runs.
-    #[error("has a newer process, start {newer}: start {older} does not speak for it any more")]
-    Older { newer: u64, older: u64 },
-    /// Its disk has forgotten something.
+    /// The process is still running, but a newer process of the same node has been seen.
     #[error(
-        "{0}: the disk was copied or rolled back, and has forgotten what the node promised; {MUST_END}. Bring the newest \
-         disk back, or let the node come back as a new one, with an unused id and an empty data directory \
-         (docs/operations.md)"
+        "has a newer process (incarnation {newer}), so the process of incarnation {older} is no longer \
+         accepted"
+    )]
+    Older { newer: u64, older: u64 },
+    /// The disk has lost state that the node had before. The text gives the evidence.
+    #[error(
+        "{0}. Its disk was copied or rolled back and has lost acknowledged state, so {MUST_END}. Restore \
+         the newest disk, or add the node again with an unused ID and an empty data directory (see \
+         docs/operating/disks.md)"
     )]
     Forgot(String),
 }
 
-/// Compares what a disk tells with the starts that were seen and with the newest durable record that was heard of.
+/// Checks the starts that a peer reports (`told`) against earlier observations: the starts `seen`, the
+/// `newest` incarnation, and the newest log record that it reported as durable (`heard`).
 pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -> Result<(), DiskMismatch> {
     let Some(now) = told.last() else { return Ok(()) };
     if now.incarnation < newest {
@@ -97,7 +106,7 @@ pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -
                 older: now.incarnation,
             },
             false => DiskMismatch::Forgot(format!(
-                "comes with start {} of its node file, but was seen with {newest}",
+                "presents incarnation {}, but was already seen with {newest}",
                 now.incarnation
             )),
         });
@@ -108,7 +117,7 @@ pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -
     };
     if let Some(twin) = told.iter().find(twins) {
         let why = format!(
-            "was seen with another start {} of its node file",
+            "was seen before with a different process as incarnation {}",
             twin.incarnation
         );
         return Err(DiskMismatch::Forgot(why));
@@ -116,7 +125,8 @@ pub(crate) fn compare(seen: &[Start], newest: u64, heard: u64, told: &[Start]) -
     let next = told.iter().find(|start| start.incarnation > newest);
     match next {
         Some(next) if next.record < heard => Err(DiskMismatch::Forgot(format!(
-            "began start {} with record {} of its log, and had told of record {heard} before",
+            "restarted (incarnation {}) with a log that ends at record {}, but had already reported record \
+             {heard} as durable",
             next.incarnation, next.record
         ))),
         _ => Ok(()),
@@ -173,8 +183,11 @@ mod tests {
         );
 
         for (went_back, why) in [
-            (&[first[0], start(2, 21, 3)][..], "another start 2"),
-            (&[first[0], start(2, 21, 3), start(3, 31, 99)], "another start 2"),
+            (&[first[0], start(2, 21, 3)][..], "process as incarnation 2"),
+            (
+                &[first[0], start(2, 21, 3), start(3, 31, 99)],
+                "process as incarnation 2",
+            ),
             (&[first[0], first[1], start(3, 30, 8)], "record 9"),
             (
                 &[first[0], first[1], start(3, 30, 8), start(4, 40, 99)],

@@ -13,14 +13,15 @@ use std::time::Duration;
 /// How often the node looks for expired keys.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Stamps committed in a group per look: each purges a bounded number of keys.
+/// The maximum number of timestamp entries that a group commits per check. Each entry purges a bounded number
+/// of keys.
 const EXPIRY_ROUNDS: usize = 100;
 
-/// How long one stamp may take.
+/// The timeout for committing one timestamp entry.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Commits a stamp in every group led here in which a key has expired, so that expired keys leave the state without
-/// traffic.
+/// Periodically commits an empty, timestamped batch in every group that this node leads and that has an
+/// expired key. This removes expired keys from ranges without traffic.
 pub(crate) async fn expire(expiries: &Expiries, clock: HostClock, view: &View, service: &Arc<dyn Service>) {
     let payload = StringCommand::Batch {
         operations: Vec::new(),
@@ -41,7 +42,7 @@ pub(crate) async fn expire(expiries: &Expiries, clock: HostClock, view: &View, s
                     payload: payload.clone(),
                     timeout: EXPIRY_TIMEOUT,
                 };
-                // Whatever came of it, the next look shows whether there is more to do.
+                // The outcome is ignored, because the next round shows whether expired keys remain.
                 let _ = ask(service, request).await;
             }
         }

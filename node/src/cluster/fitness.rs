@@ -1,24 +1,26 @@
-//! Whether a node should lead ranges, as far as it knows itself. One that should not lets others lead (`ranges/step_aside.rs`) and says
-//! so in its heartbeats, so that none who is no better takes over.
+//! Tracks the local faults that make a node unfit to lead ranges.
+//!
+//! An unfit node transfers its leadership (`ranges/step_aside.rs`). It also reports its faults in heartbeats,
+//! so that peers do not transfer leadership to a node that is no better off.
 
 use crate::meta::fault::Fault;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// How one node does. All clones of the `Arc` around it are one.
+/// The current faults and log write latency of this node, shared between tasks through an `Arc`.
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
     faults: AtomicU8,
     log_write_us: AtomicU32,
 }
 
-/// The same, as it is sent. Fields are only ever appended.
+/// A snapshot of a node's [`Fitness`], as sent in heartbeats. Fields may only be appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Condition {
     /// The bits of the node's [`Fault`]s. The node may lead ranges if this is 0.
     pub(crate) faults: u8,
-    /// How long a write of its log takes lately, in microseconds; 0: there was none.
+    /// The recent duration of a log write in microseconds, or 0 if there was no write.
     pub(crate) log_write_us: u32,
 }
 
@@ -30,7 +32,7 @@ impl Condition {
 }
 
 impl Fitness {
-    /// True: that is new.
+    /// Sets or clears `fault`. Returns `true` if its state changed.
     pub(crate) fn set(&self, fault: Fault, is_so: bool) -> bool {
         let bit = fault as u8;
         let before = match is_so {
@@ -40,13 +42,13 @@ impl Fitness {
         (before & bit != 0) != is_so
     }
 
-    /// A write of the log takes so long lately.
+    /// Records the recent duration of a log write.
     pub(crate) fn set_log_write(&self, took: Duration) {
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
         self.log_write_us.store(micros, Ordering::Relaxed);
     }
 
-    /// As it is now.
+    /// Returns a snapshot of the current faults and log write latency.
     pub(crate) fn condition(&self) -> Condition {
         Condition {
             faults: self.faults.load(Ordering::Relaxed),

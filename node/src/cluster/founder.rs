@@ -27,22 +27,23 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::task::JoinSet;
 
-/// What a candidate finds at one address.
+/// The result of asking one `--join` address for support in the founder election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finding {
     Vote(Vote),
-    /// A node that belongs to a cluster.
+    /// The node at the address already belongs to a cluster.
     Member,
-    /// Nothing listens there, or a node of an older version that takes no part in elections.
+    /// Nothing listens at the address, or the node there runs an older version that takes no part in founder
+    /// elections.
     Unused,
-    /// A node may run there, and be slow or cut off.
+    /// No response arrived. A node may be running at the address, but be slow or cut off.
     Silent,
 }
 
 /// The reason why a node does not found a cluster now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Obstacle {
-    #[error("{0} belongs to a cluster already, which this node joins by itself (--join)")]
+    #[error("{0} already belongs to a cluster, which this node will join automatically (--join)")]
     Member(String),
     #[error(
         "node {0} has received `flotilla init` too and takes precedence, but has not founded a cluster yet. Check that it \
@@ -54,7 +55,8 @@ pub(crate) enum Obstacle {
          {0}. Start those nodes, or start this node without --join, and run `flotilla init` again"
     )]
     NoMajority(String),
-    /// A cluster calls this node. Either the node is just joining it, or it has lost its data.
+    /// An existing cluster connects to this node. Either the node is just joining it, or it has lost its
+    /// data.
     #[error("{0}")]
     Known(String),
     /// `cluster.json` cannot be written.
@@ -62,11 +64,11 @@ pub(crate) enum Obstacle {
     Unwritten(String),
 }
 
-/// One node's state in the election.
+/// One node's state in the election of the founder.
 #[derive(Debug)]
 struct Voter {
     vote: Vote,
-    /// Whether the node has won. It does not yield any more.
+    /// Whether this node has won the election. A winner does not yield to other candidates.
     has_won: bool,
 }
 
@@ -123,7 +125,7 @@ impl Voter {
     }
 }
 
-/// The election as one node takes part in it.
+/// This node's part in the election of the founder, shared between tasks.
 pub(crate) struct Election(Mutex<Voter>);
 
 impl Election {
@@ -206,7 +208,7 @@ async fn find(endpoint: &Endpoint, tls: &Tls, question: Question) -> Finding {
     }
     match client.status().await {
         Ok(_) => Finding::Member,
-        // Only a node of an older version rejects a `Question` for this reason, too.
+        // A node that rejects the `Question` as well as the status request runs an older version.
         Err(Error::Refused(_))
             if matches!(client.inquire(&encode(question)).await, Err(Error::Refused(_))) =>
         {

@@ -1,7 +1,7 @@
-//! What nodes tell each other without the meta group: its news as they heard them last, and whom they are linked to.
+//! Lets a node fetch a peer's copy of the node list and its set of links, without involving the meta group.
 //!
-//! A node asks for these news when one calls that it does not know. To ask the meta group would not do: the caller may be the
-//! very node that leads it, and its calls are refused until it is known.
+//! A node asks its peers when an unknown node connects. It cannot ask the meta group, because the unknown
+//! node may be that group's leader, whose connections are rejected until it is known.
 
 use super::{ANSWER_TIMEOUT, live_peers};
 use crate::meta::NodeList;
@@ -13,32 +13,33 @@ use std::sync::Weak;
 use tokio::sync::{oneshot, watch};
 use transport_quic::Transport;
 
-/// The first byte of a question; forwarded requests begin with another one. A node that does not know it answers with a
-/// refusal, which is no `Gossip`.
+/// The first byte of a gossip request. Forwarded requests begin with a different byte. A node that does not
+/// know this request responds with a refusal, which does not decode as `Gossip`.
 const QUESTION: u8 = 2;
 
-/// The answer. Fields are only ever appended.
+/// The response to a gossip request. Fields may only be appended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Gossip {
-    /// The nodes, if this node knows a newer version than the asker.
+    /// The responder's node list, if it is newer than the requester's.
     pub(crate) node_list: Option<NodeList>,
-    /// The nodes that it is linked to.
+    /// The IDs of the nodes to which the responder has a working link.
     links: BTreeSet<u64>,
 }
 
 impl Gossip {
-    /// Whether the node is linked to all these others.
+    /// Returns `true` if the responder has a link to each of `others`.
     pub(crate) fn reaches<'a>(&self, mut others: impl Iterator<Item = &'a NodeId>) -> bool {
         others.all(|node| self.links.contains(&node.0))
     }
 }
 
-/// Asks a linked node for what is newer than this version of the fleet. None: no answer, or none that is understood.
+/// Asks a linked node for its links, and for its node list if that is newer than `known_version`. Returns
+/// `None` if no valid response arrives in time.
 pub(crate) async fn ask(transport: &Transport, node: NodeId, known_version: u64) -> Option<Gossip> {
     let (waiter, answer) = oneshot::channel();
     let question = [&[QUESTION][..], &known_version.to_le_bytes()].concat();
     transport.call(node, question.into(), |answered| {
-        // Whoever asked may have stopped waiting.
+        // The caller may have timed out and dropped the receiver.
         let _ = waiter.send(answered);
     });
     let answered = tokio::time::timeout(ANSWER_TIMEOUT, answer)
@@ -50,14 +51,14 @@ pub(crate) async fn ask(transport: &Transport, node: NodeId, known_version: u64)
     Some(gossip)
 }
 
-/// Answers questions.
+/// Responds to the gossip requests of other nodes.
 pub(crate) struct GossipSource {
     pub(crate) node_list: watch::Receiver<NodeList>,
     pub(crate) transport: Weak<Transport>,
 }
 
 impl GossipSource {
-    /// The answer; None when this is another call.
+    /// Returns the encoded response, or `None` if `call` is not a gossip request.
     pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
         let known_version = match call.split_first()? {
             (&QUESTION, version) => u64::from_le_bytes(version.try_into().ok()?),

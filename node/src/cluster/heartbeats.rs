@@ -1,5 +1,7 @@
-//! What linked nodes tell each other about once a second: the time, how far their logs are, and by which rules they apply
-//! commands. Nothing waits for it, and each figure stands for itself: whoever reads one looks at its age.
+//! Exchanges heartbeats between linked nodes about once a second.
+//!
+//! A heartbeat carries the node's time, its durable log position, its feature level and its faults. The
+//! exchange runs in the background and each heartbeat is independent, so a reader must check its age.
 
 use super::{ANSWER_TIMEOUT, live_peers};
 use crate::apply::Expiries;
@@ -20,41 +22,43 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use transport_quic::{LinkState, Transport};
 
-/// The first byte of a question and of its answer. A node that does not know it answers with nothing, or with a refusal that
-/// begins otherwise.
+/// The first byte of a heartbeat and of its response. A node that does not know heartbeats responds with no
+/// bytes, or with a refusal that has a different first byte.
 const PULSE: u8 = 3;
-/// From one round to the next.
+/// The interval between two rounds of heartbeats.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a node that has not answered its first heartbeat is asked again.
 const GREETING_RETRY: Duration = Duration::from_millis(50);
-/// The timeout of a greeting while the node has no usable time. Even a slow answer reveals a clock that is far off.
+/// The timeout of a first heartbeat (a greeting) while this node has no usable time. It is long because even
+/// a slow response reveals a clock that is far off.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(8);
-/// How often it is written down how far the others' logs are.
+/// How often the durable log positions of the peers are written to `cluster.json`.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a node says of itself, in question and answer alike. Fields are only ever appended.
+/// The state that a node reports in both a heartbeat and its response. Fields may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
-    /// Its wall clock, in milliseconds since 1970.
+    /// The sender's wall clock, in milliseconds since 1970.
     pub(crate) clock: u64,
-    /// The number of the newest durable record of its log.
+    /// The number of the newest durable record in the sender's log.
     pub(crate) record: u64,
-    /// The newest rules it applies commands by.
+    /// The highest feature level that the sender supports.
     pub(crate) rules: u16,
-    /// The rules that are in use: nodes with older ones are refused.
+    /// The feature level that the cluster uses. Nodes with a lower level are rejected.
     pub(crate) needed: u16,
-    /// The time that it gives to the ranges it leads, in the same unit: its wall clock, but for what that was set by.
+    /// The time that the sender uses for the ranges that it leads, in milliseconds since 1970. This is its
+    /// wall clock, corrected for steps.
     pub(crate) time: u64,
 }
 
 impl Heartbeat {
-    /// How the sender does comes after the fields that all versions know.
+    /// Encodes the heartbeat. The sender's `condition` follows the fields that all versions know.
     fn encode(&self, condition: Condition) -> Bytes {
         let said = postcard::to_extend(&(self, condition), vec![PULSE]);
         said.expect("plain data always has a byte form").into()
     }
 
-    /// None: these are other bytes.
+    /// Decodes a heartbeat and the sender's condition. Returns `None` if the bytes are not a heartbeat.
     fn decode(bytes: &[u8]) -> Option<(Heartbeat, Condition)> {
         let (&PULSE, said) = bytes.split_first()? else {
             return None;
@@ -66,20 +70,20 @@ impl Heartbeat {
     }
 }
 
-/// An answer, and when it was given: between `asked` and `asked + took`.
+/// A peer's response to a heartbeat. The peer produced it between `asked` and `asked + took`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Heard {
     pub(crate) heartbeat: Heartbeat,
     pub(crate) condition: Condition,
     pub(crate) asked: Instant,
-    /// The way there and back.
+    /// The round-trip time of the heartbeat.
     pub(crate) took: Duration,
 }
 
-/// The last answer of every node that ever gave one.
+/// The latest heartbeat response of every node that has ever responded.
 pub(crate) type Heartbeats = BTreeMap<NodeId, Heard>;
 
-/// Asks and answers.
+/// Sends heartbeats to the linked nodes and responds to theirs.
 pub(crate) struct Heartbeater {
     pub(crate) heard: watch::Sender<Heartbeats>,
     pub(crate) cluster_file: Arc<ClusterFile>,
@@ -102,7 +106,8 @@ impl Heartbeater {
         ours.encode(self.fitness.condition())
     }
 
-    /// The answer; None when this is another call.
+    /// Records a peer's heartbeat and returns the encoded response. Returns `None` if `call` is not a
+    /// heartbeat.
     pub(crate) fn answer(&self, from: NodeId, call: &[u8]) -> Option<Bytes> {
         self.note(from, &Heartbeat::decode(call)?.0);
         Some(self.ours())
@@ -113,7 +118,8 @@ impl Heartbeater {
         self.cluster_file.need_rules(theirs.needed);
     }
 
-    /// Nodes that were let in before newer rules came into use call again, and are refused.
+    /// Disconnects the peers that lack the feature level in use. They were admitted before the level was
+    /// raised, and are rejected when they reconnect.
     fn part_from_outdated(&self, transport: &Transport) {
         let outdated = live_peers(transport)
             .into_iter()
@@ -121,7 +127,7 @@ impl Heartbeater {
         for node in outdated {
             tracing::warn!(
                 node = node.0,
-                "this node runs an older version, which does not know all commands in the logs any more"
+                "disconnecting a peer whose version does not support all commands in the logs; upgrade it"
             );
             transport.remove_peer(node);
             if let Some(address) = self.cluster_file.nodes().remove(&node) {
@@ -130,7 +136,7 @@ impl Heartbeater {
         }
     }
 
-    /// Runs until it is dropped.
+    /// Sends a heartbeat to every linked node once per `INTERVAL`. Runs until the future is dropped.
     pub(crate) async fn run(self: &Arc<Self>) {
         let mut greetings = JoinSet::new();
         for node in self.cluster_file.nodes().into_keys() {
@@ -144,7 +150,8 @@ impl Heartbeater {
             if kept.elapsed() >= KEEP_INTERVAL {
                 kept = Instant::now();
                 let cluster_file = self.cluster_file.clone();
-                // It cannot fail, and waits for a disk, which the other tasks here must not.
+                // `keep_records` cannot fail. It runs on a blocking thread, because the other tasks must not
+                // wait for the disk.
                 let _ = tokio::task::spawn_blocking(move || cluster_file.keep_records()).await;
             }
             let Some(transport) = self.transport.upgrade() else {
@@ -165,7 +172,8 @@ impl Heartbeater {
         }
     }
 
-    /// Asks `node` as soon as its link is up, because requests wait after a start until the clocks are compared.
+    /// Sends a first heartbeat to `node` as soon as its link is up, because requests wait after a start until
+    /// the clocks are compared.
     async fn greet(self: Arc<Self>, node: NodeId) {
         while self.expiries.wall.is_doubtful() {
             let link = self
@@ -197,7 +205,7 @@ impl Heartbeater {
 
     fn record(&self, node: NodeId, heard: Heard) {
         let (Heartbeat { clock, rules, .. }, age) = (heard.heartbeat, heard.asked.elapsed());
-        tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "a heartbeat");
+        tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "received a heartbeat");
         self.note(node, &heard.heartbeat);
         self.heard.send_modify(|heartbeats| {
             heartbeats.insert(node, heard);
@@ -205,7 +213,8 @@ impl Heartbeater {
     }
 }
 
-/// None: no answer, or none that is understood.
+/// Sends the heartbeat `ours` to `node`. The future yields `None` if no valid response arrives within
+/// `timeout`.
 fn ask(
     transport: &Transport,
     node: NodeId,
@@ -215,7 +224,8 @@ fn ask(
     let (waiter, answer) = oneshot::channel();
     let asked = Instant::now();
     transport.call(node, ours, move |answered| {
-        // The time is taken here, on the network's thread: whoever waits may be woken late, or have stopped waiting.
+        // Measure the round trip on the network thread, because the waiting task may wake up late. It may
+        // also have timed out.
         let _ = waiter.send(answered.map(|answer| (answer, asked.elapsed())));
     });
     async move {

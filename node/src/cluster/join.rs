@@ -1,5 +1,8 @@
-//! How a node joins a cluster: what it says, what it hears, and the node that receives it. Whether it may is the meta
-//! group's to decide.
+//! Implements both sides of joining a cluster.
+//!
+//! A new node sends a [`Newcomer`] request to the addresses in `--join`. A member passes it to the meta
+//! group, which decides whether the node may join, and responds with a [`Reception`]. After it has joined, a
+//! node uses the same addresses to find members that have moved.
 
 use crate::cluster::addresses::{Endpoint, NoAnswer, Unresolved, addresses_of, resolve};
 use crate::cluster::advertise::{Advertised, Occupant};
@@ -22,37 +25,38 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use transport_quic::{LinkState, LinkStats, Transport};
 
-/// From one round of attempts to the next.
+/// The pause between two rounds of attempts to reach the `--join` addresses.
 const RETRY: Duration = Duration::from_secs(1);
 /// The first pause before a search for members that have moved. It doubles while some member is not linked.
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(250);
-/// The longest pause between two such searches.
+/// The longest pause between two searches for members that have moved.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// What a node says that wants to join. Fields are only ever appended, and an older version leaves the last ones out.
+/// The request of a node that wants to join. Fields may only be appended, because older versions omit the
+/// last ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Newcomer {
-    /// The uuid of its state file.
+    /// The UUID of the joining node's state file.
     pub(crate) file: u128,
-    /// How it presents itself.
+    /// The joining node's ID, addresses, labels and version.
     pub(crate) member: Member,
-    /// The newest rules it applies commands by.
+    /// The highest feature level that the joining node supports.
     pub(crate) rules: u16,
 }
 
-/// What it hears.
+/// The response to a join request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reception {
-    /// It belongs to the cluster.
+    /// The node has been accepted as a member.
     Welcome(Welcome),
-    /// It never will, like this.
+    /// The node is rejected for the given reason. Retrying the same request will not help.
     Refused(String),
-    /// Nobody can tell now.
+    /// The cluster cannot decide at the moment, so the node should retry.
     Later(String),
 }
 
 impl Newcomer {
-    /// A node with this file.
+    /// Creates the join request of a node whose state file has the UUID `file`.
     pub(crate) fn of(file: [u8; 16], member: Member) -> Newcomer {
         Newcomer {
             file: u128::from_be_bytes(file),
@@ -61,14 +65,14 @@ impl Newcomer {
         }
     }
 
-    /// None: nothing that a newcomer says.
+    /// Decodes a join request. Returns `None` if the bytes are malformed.
     fn decode(said: &[u8]) -> Option<Newcomer> {
         let ((file, member), appended) = postcard::take_from_bytes(said).ok()?;
         let rules = postcard::take_from_bytes(appended).map_or(1, |(rules, _later_fields)| rules);
         Some(Newcomer { file, member, rules })
     }
 
-    /// The bytes to say.
+    /// Encodes the join request.
     pub(crate) fn encode(&self) -> Bytes {
         postcard::to_stdvec(self)
             .expect("plain data always has a byte form")
@@ -77,7 +81,7 @@ impl Newcomer {
 }
 
 impl Reception {
-    /// The bytes to answer.
+    /// Encodes the response to a join request.
     pub(crate) fn encode(&self) -> Bytes {
         postcard::to_stdvec(self)
             .expect("plain data always has a byte form")
@@ -85,7 +89,7 @@ impl Reception {
     }
 }
 
-/// The nodes that `--join` names besides this one, and how to ask them.
+/// The other nodes that `--join` names, and the settings needed to contact them.
 #[derive(Clone)]
 pub(crate) struct Joins {
     others: Vec<String>,
@@ -135,7 +139,8 @@ impl Joins {
     /// Checks the advertised address of a member that has changed it, before the node opens its port.
     ///
     /// # Errors
-    /// Another node answers at that address.
+    ///
+    /// Fails if another node answers at that address.
     pub(crate) async fn check_new_address(&self) -> Result<(), Failure> {
         self.advertised.check(&self.tls).await.map(drop)
     }
@@ -153,23 +158,32 @@ impl Joins {
         asked
     }
 
-    /// Ends when one of them belongs to another cluster than this node, with what to do about it, or when one of them does not. A node
-    /// that knows other members stays with them: it is the other one that was begun by mistake, perhaps on an emptied disk.
+    /// Checks that the nodes in `--join` belong to this node's cluster. Retries until another member of any
+    /// cluster responds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if one of them belongs to a different cluster, unless this node `knows_members`. In that case
+    /// the mismatch is only logged, because the other cluster is presumably the one that was founded by
+    /// mistake, perhaps on an emptied disk.
     pub(crate) async fn compare(&self, origin: u32, knows_members: bool) -> Result<(), Failure> {
         while !self.others.is_empty() {
             let members = self.members().await.join_all().await;
             let members: Vec<_> = members.into_iter().flatten().collect();
             if let Some((endpoint, _)) = members.iter().find(|(_, theirs)| theirs.origin != origin) {
-                let message =
-                    format!("this node belongs to a cluster already, and {endpoint} to another one");
+                let message = format!(
+                    "this node already belongs to a cluster, but {endpoint} belongs to a different one"
+                );
                 if knows_members {
                     tracing::error!(
-                        "{message}: was that one emptied, and begun anew? This node stays where it is"
+                        "{message}. Check whether that node was emptied and initialised again. This node \
+                         stays in its own cluster"
                     );
                     break;
                 }
                 return Err(Failure::new(Code::Identity, message).hint(
-                    "leave --join out to go on with this node's cluster; to join the other one, start with an empty data directory",
+                    "omit --join to stay in this node's cluster. To join the other cluster, start with an \
+                     empty data directory",
                 ));
             }
             if members
@@ -183,8 +197,8 @@ impl Joins {
         Ok(())
     }
 
-    /// Looks for members that are not linked where `--join` says that nodes are: when all have moved at once, nobody in the
-    /// cluster knows better. Does not end while others are named.
+    /// Searches the `--join` addresses for members whose link is down. If all nodes change their addresses at
+    /// once, the cluster has no other way to find them. Never returns unless `--join` names no other node.
     pub(crate) async fn find_moved(&self, origin: u32, transport: &Weak<Transport>) {
         let mut pause = SEARCH_PAUSE_MIN;
         while !self.others.is_empty() {
@@ -205,7 +219,7 @@ impl Joins {
         }
     }
 
-    /// Asks the node at `endpoint` to take this one in. The error says why there is no answer.
+    /// Sends a join request to the node at `endpoint`. The error explains why there is no response.
     async fn ask(
         &self,
         endpoint: &Endpoint,
@@ -224,25 +238,26 @@ impl Joins {
             .await
             .map_err(|error| error.to_string())?;
         let reception = postcard::take_from_bytes(&answer);
-        let (reception, _later_fields) =
-            reception.map_err(|_| "another version of flotilla runs there".to_owned())?;
+        let (reception, _later_fields) = reception.map_err(|_| {
+            "cannot decode the response; the node there runs an incompatible version of flotilla".to_owned()
+        })?;
         Ok(reception)
     }
 
     /// Returns the error for a node that the cluster refuses for the reason `why`.
     fn refused(&self, why: &str) -> Failure {
-        let message = format!("the cluster does not take this node in: {why}");
+        let message = format!("the cluster rejected this node: {why}");
         if Rejection::parse(why) != Rejection::OtherFile {
             return Failure::new(Code::Identity, message);
         }
         let (node, directory) = (self.advertised.node.0, self.data_dir.display());
         let message = format!(
-            "the data directory {directory} of node {node} is empty, but the cluster knows the node with data, so it \
-             does not take this node in"
+            "the cluster rejected this node: the data directory {directory} of node {node} is empty, but \
+             the cluster knows the node with data"
         );
         let hint = format!(
-            "is `data_dir` the right path, and is its disk mounted? If so, and the data is lost, the cluster's answer \
-             applies: {why}"
+            "check that `data_dir` is the right path and that its disk is mounted. If the data is lost, \
+             follow the cluster's response: {why}"
         );
         Failure::new(Code::Identity, message).hint(hint)
     }
@@ -265,15 +280,16 @@ async fn redirect(transport: &Weak<Transport>, node: NodeId, endpoint: Endpoint)
         return;
     }
     if let Some(transport) = transport.upgrade() {
-        tracing::info!(node = node.0, %endpoint, "a member is where --join says");
+        tracing::info!(node = node.0, %endpoint, "found a member at a new address through --join");
         transport.set_peer(node, endpoint.address.to_string());
     }
 }
 
-/// Asks all addresses in `--join` until a node takes this one in, and records that durably.
+/// Sends join requests to all addresses in `--join` until this node is accepted, and records that durably.
 ///
 /// # Errors
-/// No node will ever take this one in, or another node answers at its advertised address.
+///
+/// Fails if this node is rejected permanently, or if another node answers at its advertised address.
 pub(crate) async fn join(
     joins: &Joins,
     cluster_file: &ClusterFile,
@@ -304,27 +320,30 @@ pub(crate) async fn join(
         reasons.sort();
         if certificate_errors > 0 && certificate_errors == reasons.len() {
             let message = format!("cannot join: {}", reasons.join("; "));
-            return Err(Failure::new(Code::Configuration, message)
-                .hint("the certificate must come from the CA of the cluster to join: `flotilla cert node` beside its ca.key"));
+            return Err(Failure::new(Code::Configuration, message).hint(
+                "the certificate must be signed by the CA of the cluster to join; create one with \
+                     `flotilla cert node` in the directory that holds its ca.key",
+            ));
         }
         let reasons = reasons.join("; ");
         if logged != reasons {
-            tracing::warn!(reasons, "not joined yet; tried again every second");
+            tracing::warn!(reasons, "not joined yet; retrying every second");
             logged = reasons;
         }
         tokio::time::sleep(RETRY).await; // pace: between two rounds
     }
 }
 
-/// Returns `true` if `node` has registered its disk with the meta group. A newcomer links only to such nodes, so a
-/// founder that welcomed it earlier would be rejected by it for ever.
+/// Returns `true` if `node` has registered its disk with the meta group. A new node links only to registered
+/// nodes, so it would permanently reject a founder that accepted it before registering.
 fn is_registered(node: NodeId, nodes: &[NodeRecord]) -> bool {
     nodes
         .iter()
         .any(|record| record.member.node == node && record.file.is_some())
 }
 
-/// Answers, on the node `own`, a node that wants to join and shows the certificate of `caller`.
+/// Handles the encoded join request `said` on the node `own`. `caller` is the node ID in the sender's
+/// certificate.
 pub(crate) async fn receive(
     client: &MetaClient,
     cluster_file: &ClusterFile,
@@ -333,11 +352,13 @@ pub(crate) async fn receive(
     said: &[u8],
 ) -> Reception {
     let Some(newcomer) = Newcomer::decode(said) else {
-        return Reception::Refused("another version of flotilla runs there".to_owned());
+        return Reception::Refused(
+            "cannot decode the join request; the cluster runs an incompatible version of flotilla".to_owned(),
+        );
     };
     let node = newcomer.member.node;
     if caller != Some(node) {
-        return Reception::Refused(format!("its certificate is not that of node {}", node.0));
+        return Reception::Refused(format!("its certificate was not issued for node {}", node.0));
     }
     if let Some(why) = cluster_file.too_old(newcomer.rules) {
         return Reception::Refused(format!("it {why}"));
@@ -351,13 +372,13 @@ pub(crate) async fn receive(
             Some((nodes, meta)) if is_registered(own, &nodes) => {
                 Reception::Welcome(Welcome { origin, nodes, meta })
             }
-            _ => Reception::Later("the cluster has only just begun".to_owned()),
+            _ => Reception::Later("the cluster is still being initialised".to_owned()),
         },
         Err(Failed::Refused(Refused::NotFounded)) => {
-            Reception::Later("the cluster has only just begun".to_owned())
+            Reception::Later("the cluster is still being initialised".to_owned())
         }
         Err(Failed::Refused(why)) => {
-            tracing::warn!(node = node.0, %why, "a node that wants to join is refused");
+            tracing::warn!(node = node.0, %why, "rejected a join request");
             Reception::Refused(why.to_string())
         }
         Err(why) => Reception::Later(why.to_string()),

@@ -5,14 +5,14 @@ use crate::meta::encoding::Described;
 use flotilla_client::Client;
 use serde::{Deserialize, Serialize};
 
-/// What a node needs to know of a cluster that it has joined.
+/// The information about a cluster that a node receives when it joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Welcome {
-    /// What all its nodes introduce themselves with.
+    /// The checksum that identifies the cluster in the hello of every node.
     pub(crate) origin: u32,
-    /// Its nodes.
+    /// The meta group's records of the cluster's nodes.
     pub(crate) nodes: Vec<NodeRecord>,
-    /// Where the meta group lives.
+    /// The descriptor of the meta group, which lists its replicas.
     pub(crate) meta: Described,
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum Question {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Vote {
     pub(super) node: u64,
-    /// The node that it supports, which is itself if it is a candidate.
+    /// The candidate that the responding node supports, which is itself if it is a candidate.
     pub(super) supports: Option<u64>,
 }
 

@@ -1,31 +1,34 @@
-//! What a new cluster begins with: its ranges and where their replicas live, computed alike by every node from the same
-//! options. What becomes of them later is not known here. Pure.
+//! Computes the ranges of a new cluster and the placement of their replicas.
+//!
+//! The computation is pure, so all nodes get the same result from the same options. Later changes of
+//! placement are made elsewhere.
 
 use crate::meta::descriptor::RangeDescriptor;
 use bytes::Bytes;
 use multiraft::{Birth, EntryId, GroupId, NodeId, ReplicaId};
 use std::collections::BTreeSet;
 
-/// Replicas of each group, in a cluster that has as many nodes.
+/// The number of replicas of each initial group, if the cluster has that many nodes.
 const REPLICAS: usize = 3;
-/// The first data group; the meta group comes before it.
+/// The ID of the first data group, which follows the ID of the meta group.
 const FIRST_DATA_GROUP: u64 = GroupId::META.0 + 1;
 
 /// The ranges of a cluster and the meta group's descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Placement {
-    /// The meta group: a group without keys.
+    /// The descriptor of the meta group, whose key span is empty.
     pub(crate) meta: RangeDescriptor,
     /// The data ranges, in key order; they cover the key space.
     pub(crate) ranges: Vec<RangeDescriptor>,
 }
 
 impl Placement {
-    /// The placement of a new cluster: group 1 on the first three nodes, range i on three nodes from the i-th on.
-    /// A replica's id is its node's id: this placement is the only one that makes ids so.
+    /// Returns the placement of a new cluster. The meta group is on the first three nodes, and range i is on
+    /// the three nodes that start at the i-th. Each replica ID equals its node's ID, which holds only for
+    /// this initial placement.
     pub(crate) fn of_new_cluster(nodes: &BTreeSet<NodeId>, boundaries: &[Bytes]) -> Placement {
         let nodes: Vec<NodeId> = nodes.iter().copied().collect();
-        assert!(!nodes.is_empty(), "this node is one of them");
+        assert!(!nodes.is_empty(), "a cluster has at least one node");
         let mut starts = vec![Bytes::new()];
         starts.extend_from_slice(boundaries);
         let ends = boundaries.iter().cloned().map(Some).chain([None]);
@@ -38,12 +41,12 @@ impl Placement {
         }
     }
 
-    /// Every group's descriptor.
+    /// Returns the descriptors of all groups, starting with the meta group.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &RangeDescriptor> {
         std::iter::once(&self.meta).chain(&self.ranges)
     }
 
-    /// How this node's replicas of these groups begin.
+    /// Returns the parameters for creating the initial replicas on `node`.
     pub(crate) fn births(&self, node: NodeId) -> Vec<Birth> {
         let here = |range: &RangeDescriptor| {
             Some(Birth {
@@ -59,7 +62,8 @@ impl Placement {
     }
 }
 
-/// `at` turns the list of nodes, so that more than three nodes share the ranges evenly.
+/// Builds the descriptor of an initial group. `at` rotates the list of nodes, so that more than three nodes
+/// share the ranges evenly.
 fn descriptor(group: GroupId, span: (Bytes, Option<Bytes>), nodes: &[NodeId], at: usize) -> RangeDescriptor {
     let turned = nodes.iter().cycle().skip(at % nodes.len());
     let chosen = turned.take(REPLICAS.min(nodes.len()));
@@ -72,7 +76,7 @@ fn descriptor(group: GroupId, span: (Bytes, Option<Bytes>), nodes: &[NodeId], at
     }
 }
 
-/// The node whose replica campaigns first: leaders start out spread evenly.
+/// Returns the node whose replica campaigns first. The choice spreads the initial leaders evenly.
 pub(crate) fn first_candidate(range: &RangeDescriptor) -> NodeId {
     let nodes: Vec<NodeId> = range.replicas.values().copied().collect();
     nodes[usize::try_from(range.group.0).expect("few groups") % nodes.len()]

@@ -1,5 +1,5 @@
-//! Compares the clocks of the ranges that this node leads with the node's time, and repairs a range's clock when an
-//! operator asks for it. `kv/clock_repair.rs` describes what a repair does.
+//! Compares the clocks of the ranges that this node leads with the node's time, and repairs a range's clock
+//! when an operator asks for it. `node/kv/src/clock_repair.rs` describes what a repair does.
 
 use super::clocks::{Clocks, WRONG_MS};
 use crate::kv::StringCommand;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one entry of a repair may take.
+/// The timeout for committing one log entry of a clock repair.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The clock of one range, as its leader sees it.
@@ -23,7 +23,7 @@ pub(crate) struct RangeClock {
     pub(crate) range: u64,
     /// How far the range's clock is ahead of the leader's time. Negative if it is behind.
     pub(crate) ahead_ms: i64,
-    /// Whether a repair is still moving deadlines.
+    /// Whether a repair of the clock is still adjusting the expiry times of keys.
     pub(crate) is_repairing: bool,
 }
 
@@ -49,8 +49,8 @@ impl Clocks {
     fn led_ranges(&self) -> RangeClocks {
         if self.confidence() != Confidence::Confirmed {
             return Err(
-                "its time is not confirmed, because the wall clocks of no majority of the nodes agree. \
-                        Set the clocks first"
+                "its time is not confirmed, because no majority of the nodes' wall clocks agree. Set the \
+                 clocks first"
                     .to_owned(),
             );
         }
@@ -63,8 +63,8 @@ impl Clocks {
         Ok(self.view.led_here().into_iter().map(clock).collect())
     }
 
-    /// Starts to repair those of `ranges` that this node leads and whose clock is wrong, and does not wait for the end.
-    /// Returns the clocks as they were before. Must be called within a runtime.
+    /// Starts to repair those of `ranges` that this node leads and whose clock is wrong, without waiting for
+    /// completion. Returns the clocks as they were before the repair. Must be called within a Tokio runtime.
     pub(crate) fn repair_ranges(self: &Arc<Self>, ranges: &[u64]) -> RangeClocks {
         let led = self.led_ranges()?;
         for wrong in self.wrong_ranges() {

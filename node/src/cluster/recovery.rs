@@ -13,10 +13,12 @@ use std::collections::BTreeMap;
 
 const LOST_LABEL_VALUE: &str = "debug-recover";
 
-/// The most blocks of ids that the meta group skips for one recovery. Each block takes an entry in its log.
+/// The maximum number of ID blocks that the meta group skips for one recovery. Each block takes an entry in
+/// its log.
 const SKIPPED_BLOCKS_MAX: u64 = 1 << 20;
 
-/// Returns the number of grants that take the meta group's next id from `from` to at least `to`, or `None` if they are too many.
+/// Returns the number of grants that take the meta group's next ID from `from` to at least `to`, or `None` if
+/// it exceeds `SKIPPED_BLOCKS_MAX`.
 pub(crate) fn blocks_between(from: u64, to: u64) -> Option<u64> {
     let blocks = to.saturating_sub(from).div_ceil(GRANT_IDS_MAX);
     (blocks <= SKIPPED_BLOCKS_MAX).then_some(blocks)
@@ -25,8 +27,8 @@ pub(crate) fn blocks_between(from: u64, to: u64) -> Option<u64> {
 /// Returns the message for a lost node that has been started again.
 pub(crate) fn refusal(node: NodeId) -> String {
     format!(
-        "node {} was declared lost by `flotilla debug recover`, and the cluster has continued without it. Wipe its disk. To use the \
-         machine again, add it as a new node with an unused id",
+        "node {} was declared lost by `flotilla debug recover`, and the cluster has continued without it. \
+         Wipe its disk. To use the machine again, add it as a new node with an unused ID",
         node.0
     )
 }
@@ -40,13 +42,14 @@ pub(crate) fn take_out(node: NodeId) -> Command {
     }
 }
 
-/// Reserves the ids that a recovery has used, and ends the operations of the ranges that it has removed.
+/// Reserves the IDs that a recovery has used, and marks the operations of the ranges that it removed as
+/// failed.
 pub(crate) async fn finish(client: &MetaClient, notes: &ClusterFile, node: NodeId) -> Result<(), Failed> {
     let Some(work) = notes.recovery() else {
         return Ok(());
     };
     let mut next_id = client.overview(0).await?.summary.next_id;
-    // Only an edited plan has ids that are too far away to skip, and ordinary grants never get that far.
+    // Only an edited plan has IDs that are too far away to skip, and ordinary grants never get that far.
     while blocks_between(next_id, work.next_id).is_some_and(|blocks| blocks > 0) {
         next_id = client.grant(node, GRANT_IDS_MAX).await?.end;
     }

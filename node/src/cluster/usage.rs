@@ -1,5 +1,5 @@
-//! What only a node itself knows of its ranges, told to whoever decides where ranges belong: how large those are that it leads, how much they
-//! are used, and who votes in them.
+//! Reports the size, load and learners of the ranges that a node leads. Only the leader knows these, and the
+//! placement scheduler needs them.
 
 use super::ANSWER_TIMEOUT;
 use crate::apply::{Audits, Loads};
@@ -12,10 +12,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use transport_quic::Transport;
 
-/// The first byte of a question, and of its answer. A node that does not know it answers with a refusal that begins otherwise.
+/// The first byte of a usage request and of its response. A node that does not know this request responds
+/// with a refusal that has a different first byte.
 const QUESTION: u8 = 4;
 
-/// What others on this node have found out, until somebody asks.
+/// Data that other tasks on this node collect for the next usage report.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     learners: Mutex<BTreeMap<GroupId, Vec<u64>>>,
@@ -23,7 +24,7 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// A group that is led here has these members.
+    /// Records the learners in the `membership` of a group that this node leads.
     pub(crate) fn members(&self, group: GroupId, membership: &Membership) {
         let homes = membership
             .learners
@@ -35,12 +36,12 @@ impl Notes {
         };
     }
 
-    /// Nodes whose replicas do not vote, by group, as of when it was last led here.
+    /// Returns the nodes with a learner of each group, as of the last time that this node led the group.
     pub(crate) fn learners(&self) -> BTreeMap<GroupId, Vec<u64>> {
         lock(&self.learners).clone()
     }
 
-    /// The scheduler here has moved these ranges so often.
+    /// Records how often the scheduler on this node has moved each range.
     pub(crate) fn moved(&self, moves: BTreeMap<u64, u32>) {
         *lock(&self.moves) = moves;
     }
@@ -50,7 +51,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Answers questions.
+/// Responds to the usage requests of other nodes.
 pub(crate) struct UsageSource {
     pub(crate) loads: Arc<Loads>,
     pub(crate) audits: Arc<Audits>,
@@ -59,7 +60,7 @@ pub(crate) struct UsageSource {
 }
 
 impl UsageSource {
-    /// The answer; None when this is another call.
+    /// Returns the encoded usage report, or `None` if `call` is not a usage request.
     pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
         (call == [QUESTION]).then(|| {
             let answer = postcard::to_extend(&self.here(), vec![QUESTION]);
@@ -67,7 +68,7 @@ impl UsageSource {
         })
     }
 
-    /// What this node tells.
+    /// Returns this node's usage report.
     pub(crate) fn here(&self) -> Usage {
         let (rates, learners) = (self.loads.rates(), self.notes.learners());
         let used = |group: GroupId| {
@@ -90,11 +91,11 @@ impl UsageSource {
     }
 }
 
-/// Asks a linked node. None: no answer, or none that is understood.
+/// Requests the usage report of a linked node. Returns `None` if no valid response arrives in time.
 pub(crate) async fn ask(transport: &Transport, node: NodeId) -> Option<Usage> {
     let (waiter, answer) = oneshot::channel();
     transport.call(node, Bytes::from_static(&[QUESTION]), |answered| {
-        // Whoever asked may have stopped waiting.
+        // The caller may have timed out and dropped the receiver.
         let _ = waiter.send(answered);
     });
     let Ok(Ok(Ok(answered))) = tokio::time::timeout(ANSWER_TIMEOUT, answer).await else {

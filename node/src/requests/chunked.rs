@@ -1,5 +1,7 @@
-//! Answers that are too long for one reply to another node. They wait here while that node fetches them, piece by piece. To
-//! refuse them would not do: the write that an answer belongs to has taken effect.
+//! Transfers responses that are too long for one reply between nodes.
+//!
+//! The responding node stores such a response while the requesting node fetches it in chunks. Refusing it is
+//! not an option, because the write that produced it has already taken effect.
 
 use super::limits::{PARCEL_KEPT, PARCELS_BYTES_MAX, PIECE_BYTES_MAX};
 use super::wire::Beginning;
@@ -9,14 +11,14 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// The answers that wait to be fetched from this node.
+/// The long responses that other nodes have yet to fetch from this node.
 #[derive(Default)]
 pub(super) struct ChunkedResponses(Mutex<Shelf>);
 
 #[derive(Default)]
 struct Shelf {
     chunked: BTreeMap<u64, Parcel>,
-    /// Of all of them.
+    /// The total length of the stored responses.
     bytes: usize,
 }
 
@@ -26,13 +28,14 @@ struct Parcel {
 }
 
 impl ChunkedResponses {
-    /// Takes an answer; its beginning goes at once. None: too much waits already.
+    /// Stores a long response and returns its first chunk. Returns `None` if that would exceed
+    /// `PARCELS_BYTES_MAX`.
     pub(super) fn post(&self, answer: &Bytes, now: Instant) -> Option<Beginning> {
         let mut shelf = self.shelf();
         if shelf.bytes + answer.len() > PARCELS_BYTES_MAX {
             return None;
         }
-        // At random: after a restart nobody gets another answer than his own.
+        // The ID is random so that a fetch from before a restart cannot get another request's response.
         let number = RandomState::new().hash_one(shelf.bytes);
         let (length, first) = (answer.len() as u64, piece_of(answer, 0)?);
         let (answer, until) = (answer.clone(), now + PARCEL_KEPT);
@@ -46,7 +49,8 @@ impl ChunkedResponses {
         })
     }
 
-    /// The piece that begins at this byte. With the last one the answer is forgotten.
+    /// Returns the chunk of response `number` that begins at byte `start`. The response is deleted after its
+    /// last chunk.
     pub(super) fn piece(&self, number: u64, start: usize, now: Instant) -> Option<Bytes> {
         let mut shelf = self.shelf();
         let parcel = shelf.chunked.get_mut(&number)?;
@@ -58,7 +62,7 @@ impl ChunkedResponses {
         Some(piece)
     }
 
-    /// Forgets what nobody fetches any more; how many are left.
+    /// Deletes the responses that were not fetched in time. Returns the number that remain.
     pub(super) fn sweep(&self, now: Instant) -> usize {
         let mut shelf = self.shelf();
         let late = shelf.chunked.iter().filter(|(_, parcel)| parcel.until <= now);
@@ -79,22 +83,23 @@ impl Shelf {
     }
 }
 
-/// None: the answer ends before.
+/// Returns the chunk of `answer` that begins at byte `start`, or `None` if the answer ends before that.
 fn piece_of(answer: &Bytes, start: usize) -> Option<Bytes> {
     let end = answer.len().min(start.checked_add(PIECE_BYTES_MAX)?);
     (start < end).then(|| answer.slice(start..end))
 }
 
-/// An answer that is being fetched from another node.
+/// A long response that this node is fetching from another node.
 pub(super) struct Arriving {
-    /// Its number there.
+    /// The ID under which the other node stores the response.
     pub(super) number: u64,
     length: usize,
     bytes: BytesMut,
 }
 
 impl Arriving {
-    /// Its first piece has come; None: it cannot be one.
+    /// Starts to assemble a response from its first chunk. Returns `None` if the chunk or the total length is
+    /// invalid.
     pub(super) fn begin(begun: &Beginning) -> Option<Arriving> {
         let length = usize::try_from(begun.length).ok()?;
         let mut arriving = Arriving {
@@ -105,18 +110,18 @@ impl Arriving {
         (length <= PARCELS_BYTES_MAX && arriving.take(&begun.first)).then_some(arriving)
     }
 
-    /// The next piece; false: it cannot be one.
+    /// Appends the next chunk. Returns `false` if it is empty or exceeds the announced length.
     pub(super) fn take(&mut self, piece: &[u8]) -> bool {
         self.bytes.extend_from_slice(piece);
         !piece.is_empty() && self.bytes.len() <= self.length
     }
 
-    /// Where the next piece begins; None: it is whole.
+    /// Returns the offset of the next chunk, or `None` if the response is complete.
     pub(super) fn next(&self) -> Option<usize> {
         (self.bytes.len() < self.length).then_some(self.bytes.len())
     }
 
-    /// What has come.
+    /// Returns the bytes received so far.
     pub(super) fn into_bytes(self) -> Bytes {
         self.bytes.freeze()
     }

@@ -1,4 +1,5 @@
-//! Fences, failover and relays among five nodes, with scripted links, scripted workers and a manual clock.
+//! Tests of fences, failover and relays among five nodes, with scripted links, scripted workers and a manual
+//! clock.
 
 use super::limits::WHOLE_BYTES_MAX;
 use super::*;
@@ -54,7 +55,7 @@ struct Cluster {
     wires: Handle,
     /// Directions in which messages wait until the direction is removed from this set.
     held: BTreeSet<(u64, u64)>,
-    /// A node whose worker takes no turn.
+    /// The node, if any, whose worker processes no events.
     stalled: Option<u64>,
     leader: u64,
     term: Term,

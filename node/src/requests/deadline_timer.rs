@@ -1,5 +1,5 @@
-//! One thread that knows deadlines: gives up requests whose time is over and sends refused ones again when their
-//! wait is over. Sleeps while nothing is open.
+//! The timer thread of the request router. It fails requests that are past their deadline, and retries
+//! refused requests after their backoff. It sleeps while no request is in flight.
 
 use super::Shared;
 use super::limits::{IDLE_SWEEPS, SWEEP_INTERVAL};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// What waits for a point in time, and the way to wake the thread.
+/// The schedule of retries, and the means to wake the timer thread.
 #[derive(Default)]
 pub(super) struct DeadlineTimer {
     schedule: Mutex<Schedule>,
@@ -24,13 +24,13 @@ struct Schedule {
 }
 
 impl DeadlineTimer {
-    /// Sends the request with this number again at `when`.
+    /// Schedules a retry of request `number` at `when`.
     pub(super) fn again(&self, when: Instant, number: u64) {
         self.lock().again.push(Reverse((when, number)));
         self.wake.notify_one();
     }
 
-    /// A request was opened. Costs one load unless the thread sleeps.
+    /// Wakes the timer thread for a new request. Costs only one atomic load if the thread is awake.
     pub(super) fn opened(&self) {
         if self.asleep.load(Ordering::SeqCst) && self.asleep.swap(false, Ordering::SeqCst) {
             let _schedule = self.lock();
@@ -38,13 +38,13 @@ impl DeadlineTimer {
         }
     }
 
-    /// Ends the thread.
+    /// Makes the timer thread exit.
     pub(super) fn stop(&self) {
         self.lock().stopping = true;
         self.wake.notify_one();
     }
 
-    /// True while nothing is open and the thread waits for that to change.
+    /// Returns `true` while the timer thread sleeps because no request is in flight.
     #[cfg(test)]
     pub(super) fn sleeps(&self) -> bool {
         self.asleep.load(Ordering::SeqCst)
@@ -54,8 +54,8 @@ impl DeadlineTimer {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until something is due, `sweep_at` comes, or, without it, until a request is opened.
-    /// Returns the numbers that are due; None when stopping.
+    /// Waits until a retry is due or `sweep_at` is reached. Without `sweep_at`, a new request also ends the
+    /// wait. Returns the numbers of the requests to retry, or `None` if the timer is stopping.
     fn wait(&self, sweep_at: Option<Instant>) -> Option<Vec<u64>> {
         let mut schedule = self.lock();
         loop {
@@ -94,14 +94,15 @@ impl Schedule {
     }
 }
 
-/// One round of the thread's work, for whoever has none. False: nothing is open.
+/// Does one round of the timer's work, for callers without a timer thread. Returns `false` if nothing is in
+/// flight.
 pub(super) fn attend(shared: &Shared) -> bool {
     let due = shared.deadline_timer.lock().due((shared.now)());
     due.into_iter().for_each(|number| shared.send_again(number));
     shared.sweep() > 0
 }
 
-/// The thread's loop. `sweep_at` is None while it sleeps.
+/// Runs the timer thread until it is stopped. `sweep_at` is `None` while the thread sleeps.
 pub(super) fn run(shared: &Arc<Shared>) {
     let mut idle = 0;
     let mut sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
@@ -119,7 +120,8 @@ pub(super) fn run(shared: &Arc<Shared>) {
     }
 }
 
-/// Says that the thread sleeps, then looks again: a request opened after that look wakes the thread.
+/// Marks the thread as asleep, then sweeps once more so that no new request is missed. A request that arrives
+/// after that sweep wakes the thread. Returns `false` if the thread must keep sweeping.
 fn dozes_off(shared: &Shared) -> bool {
     shared.deadline_timer.asleep.store(true, Ordering::SeqCst);
     let empty = shared.sweep() == 0;

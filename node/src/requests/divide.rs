@@ -1,8 +1,9 @@
-//! Requests whose keys have come to lie in several ranges: cut by range, sent part by part, their answers put together. Only what
-//! is not atomic over several keys is cut; keys that share a tag share a range for ever.
+//! Divides a request whose keys lie in several ranges into one part per range, and combines the responses.
 //!
-//! This happens when a range answers `WrongRange`. Gateways batch keys by the ranges that they know, and need not notice that
-//! those were old. Commands that count or flush name a span of keys, so that they can be cut as well.
+//! A request is divided when a range responds with `WrongRange`. So gateways can batch keys by the ranges
+//! that they know, even if those are outdated. Only requests that are not atomic across keys are divided.
+//! Keys with the same hash tag always share a range. Commands that count or flush name a key span, so that
+//! they can be divided too.
 
 use super::open::{Attempt, Open, Place};
 use super::{Routes, Shared};
@@ -13,31 +14,32 @@ use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A request in parts.
+/// A request that has been divided into one part per range.
 pub(super) struct Parts {
     parts: Vec<Part>,
-    /// What the whole answers with.
+    /// The way in which the responses of the parts are combined.
     whole: Whole,
 }
 
-/// What one range is asked for.
+/// The part of a divided request that goes to one range.
 struct Part {
     key: Bytes,
     payload: Bytes,
-    /// Which of the whole request's keys.
+    /// The positions of this part's keys in the original request.
     places: Vec<usize>,
 }
 
-/// How answers become one.
+/// The way in which the responses of the parts are combined into one response.
 #[derive(Clone, Copy)]
 enum Whole {
-    /// `Integer`: their sum.
+    /// Each part returns an `Integer`, and the result is their sum.
     Sum,
-    /// `Values` of so many keys.
+    /// Each part returns `Values`, which are merged into a list for this many keys.
     Values(usize),
 }
 
-/// The parts of a request that concerns several ranges by now; None: it concerns one, or must stay whole.
+/// Divides a request by the current routes. Returns `None` if it concerns only one range or must not be
+/// divided.
 pub(super) fn divide(request: &Request, routes: &Routes) -> Option<Parts> {
     let parts = match request.kind {
         Kind::Read => divide_query(&Query::decode(&request.payload).ok()?, routes)?,
@@ -121,7 +123,7 @@ fn by_span(
     }
 }
 
-/// Sends the parts of a request; it is answered when all of them are.
+/// Submits the parts of a request. The original request is answered once all parts have completed.
 pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
     let (kind, timeout) = (open.request.kind, open.request.timeout);
     let like = (open.api, open.submitted, open.deadline, open.moves + 1);
@@ -134,7 +136,10 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
         open: Some(open),
     };
     let sink = Arc::new(Divided {
-        shared: shared.me.upgrade().expect("it lives while its methods run"),
+        shared: shared
+            .me
+            .upgrade()
+            .expect("the router is alive while its methods run"),
         joint: Joint {
             whole: parts.whole,
             places,
@@ -168,7 +173,7 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
     }
 }
 
-/// Whether a write with this outcome may have changed something.
+/// Returns `true` if a write with this outcome may have changed something.
 fn is_begun(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Answered(answer) => !matches!(Answer::decode(answer.clone()), Some(Answer::Failed(_))),
@@ -177,17 +182,17 @@ fn is_begun(outcome: &Outcome) -> bool {
     }
 }
 
-/// Waits for the answers of all parts.
+/// Collects the outcomes of all parts of a divided request.
 struct Divided {
     shared: Arc<Shared>,
     joint: Joint,
     gathering: Mutex<Gathering>,
 }
 
-/// Makes one answer of those of all parts.
+/// Combines the outcomes of all parts into the outcome of the original request.
 struct Joint {
     whole: Whole,
-    /// Which of the whole request's keys each part is about.
+    /// For each part, the positions of its keys in the original request.
     places: Vec<Vec<usize>>,
 }
 
@@ -228,7 +233,8 @@ impl Joint {
             match outcome {
                 Outcome::Answered(bytes) => answers.push(Answer::decode(bytes)),
                 Outcome::Unknown => return Outcome::Unknown,
-                // Some of it was done, or may have been, so the whole is not refused.
+                // Another part may have taken effect, so the request as a whole cannot be reported as
+                // refused.
                 Outcome::Refused(_) if is_begun => return Outcome::Unknown,
                 refused => return refused,
             }
@@ -242,7 +248,7 @@ impl Joint {
         }
     }
 
-    /// None: they are not what was asked for.
+    /// Combines the answers of the parts. Returns `None` if one has an unexpected type.
     fn join_answers(&self, answers: Vec<Answer>) -> Option<Answer> {
         if let Some(failed) = answers.iter().find(|answer| matches!(answer, Answer::Failed(_))) {
             return Some(failed.clone());

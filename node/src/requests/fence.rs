@@ -31,7 +31,8 @@ pub(super) struct Tenure {
 }
 
 impl Tenure {
-    /// No leader has term 0. A write with this tenure is always rejected, so it only asks for the current tenure.
+    /// A tenure that matches no leader, because no leader has term 0. A write with it is always rejected, so
+    /// it only asks for the current tenure.
     pub(super) const UNKNOWN: Tenure = Tenure {
         term: Term(0),
         merges: 0,
@@ -41,7 +42,7 @@ impl Tenure {
 /// A period in which a node abandons no write. Later eras compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Era {
-    /// The number of the node's process start.
+    /// The sequence number of the node's process start.
     pub(super) incarnation: u64,
     /// The number of writes that the process had abandoned.
     pub(super) abandoned: u64,

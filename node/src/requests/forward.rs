@@ -1,4 +1,5 @@
-//! Both ends of forwarding: what a call to another node is, and where the answer of a request that another node sent here goes.
+//! The types for forwarding a request to another node, and the handling of requests that were forwarded to
+//! this node.
 
 use super::Shared;
 use super::fence::{self, Fence, Tenure};
@@ -15,25 +16,25 @@ use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Term, Ticket};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
-/// How a call to another node failed.
+/// The reason why a call to another node failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallFailed {
-    /// No link is up; nothing left this node.
+    /// No link to the node is up, so the call was not sent.
     NoLink,
-    /// Too much waits for that node; nothing left this one.
+    /// The queue for the node is full, so the call was not sent.
     Full,
-    /// The other node may have got it.
+    /// No response arrived. The other node may have received the call.
     Lost,
 }
 
-/// Runs once with the answer or the failure. Must not block.
+/// A callback that runs once with the response to a call, or with its failure. It must not block.
 pub type Done = Box<dyn FnOnce(Result<Bytes, CallFailed>) + Send>;
-/// Sends a request to a node. Never blocks; may run `Done` at once.
+/// A function that sends a request to a node. It never blocks, and may run `Done` before it returns.
 pub type Call = Arc<dyn Fn(NodeId, Bytes, Done) + Send + Sync>;
-/// Takes the answer to a request that another node sent.
+/// A callback that sends the response to a request from another node.
 pub type Reply = Box<dyn FnOnce(Bytes) + Send>;
 
-/// What became of a call.
+/// Converts the response to a call, or its failure, into a `CallResult`.
 pub(super) fn result_of(answered: Result<Bytes, CallFailed>) -> CallResult {
     CallResult::Ended(match answered.map(wire::decode_result) {
         Ok(Ok(result)) => return result,
@@ -43,7 +44,7 @@ pub(super) fn result_of(answered: Result<Bytes, CallFailed>) -> CallResult {
     })
 }
 
-/// A request that another node sent, while it is open here.
+/// A request that another node forwarded and that is in flight on this node.
 pub(super) struct Arrived {
     reply: Mutex<Option<Reply>>,
     group: GroupId,
@@ -57,7 +58,7 @@ pub(super) struct Arrived {
 }
 
 impl Arrived {
-    /// The ticket whose answer goes back to the other node.
+    /// Returns a ticket that sends its outcome back to the forwarding node through `reply`.
     pub(super) fn ticket(shared: Arc<Shared>, item: &Item, reply: Reply) -> Ticket {
         let arrived = Arrived {
             reply: Mutex::new(Some(reply)),
@@ -73,7 +74,8 @@ impl Arrived {
         Ticket { sink, number: 0 }
     }
 
-    /// The replica that answers has told the routes of this node what it knows.
+    /// Encodes `outcome` for the forwarding node. For `WrongRange` it sends this node's routes, which the
+    /// responding replica has already updated.
     fn encode(&self, outcome: &Outcome) -> Bytes {
         match outcome {
             Outcome::Answered(answer) if self.group != GroupId::META && is_wrong_range(answer) => {
@@ -87,9 +89,9 @@ impl Arrived {
     fn encode_long(&self, answer: &Bytes) -> Bytes {
         match (self.shared.post(answer), self.kind) {
             (Some(begun), _) => wire::encode_begun(&begun),
-            // Nothing was changed, and to ask again would not help.
+            // A read changes nothing and a retry would not help, so report a definite failure.
             (None, Kind::Read) => wire::encode_outcome(&Outcome::Answered(failed(Failure::AnswerTooLong))),
-            // No answer: who asked takes the outcome for unknown.
+            // An empty reply makes the forwarding node treat the outcome as unknown.
             (None, Kind::Write) => Bytes::new(),
         }
     }

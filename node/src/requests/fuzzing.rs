@@ -1,4 +1,4 @@
-//! Forwarded requests and their outcomes as functions of bytes; see `crate::fuzzing`.
+//! The fuzz target for the wire format of forwarded requests and their outcomes. See `crate::fuzzing`.
 
 use super::fence::{Issuer, Tenure};
 use super::wire::{
@@ -12,7 +12,8 @@ use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Outcome, Refusal, ReplicaId, Term};
 use std::collections::BTreeMap;
 
-/// A forwarded request, or the outcome of one.
+/// Decodes `data` as each kind of forwarding message and checks that it survives a round trip. Returns `true`
+/// if any decoding succeeded.
 pub fn forwarded(data: &[u8]) -> bool {
     let data = Bytes::copy_from_slice(data);
     let request = decode_request(data.clone());
@@ -52,7 +53,7 @@ pub fn forwarded(data: &[u8]) -> bool {
     request.is_ok() || more.is_some() || relayed.is_some() || pong.is_some() || result.is_ok()
 }
 
-/// Requests and outcomes.
+/// Returns encoded requests and outcomes as seeds for the fuzzer.
 pub fn forwarded_seeds() -> Vec<Vec<u8>> {
     let payload = Bytes::from_static(b"some command");
     let item = |kind| Item {

@@ -1,32 +1,37 @@
-//! Bounds on routing and forwarding, and their relations.
+//! The limits and timeouts of request routing and forwarding, with compile-time checks of their relations.
 
 use std::time::Duration;
 
-/// Shards of the table of open requests: submitting threads and answering workers rarely meet in one.
+/// The number of shards in the table of requests in flight. Sharding keeps submitting threads and workers
+/// from contending for one lock.
 pub const SHARDS: usize = 16;
-/// Open requests in one shard; more are refused as overloaded.
+/// The maximum number of requests in flight in one shard. Further requests are refused as overloaded.
 pub const OPEN_PER_SHARD_MAX: usize = 1 << 16;
-/// First wait before a refused request is sent again.
+/// The delay before the first retry of a refused request.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// Longest wait before a refused request is sent again.
+/// The longest delay before a retry of a refused request.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(100);
-/// How often open requests are checked against their deadlines: a request ends at most this much late.
+/// How often requests are checked against their deadlines. A request times out at most this much too late.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(25);
-/// Sweeps that find nothing open before the timekeeper sleeps until it is woken.
+/// The number of consecutive sweeps without a request in flight after which the timer thread sleeps.
 pub const IDLE_SWEEPS: u32 = 40;
-/// How often a request follows such news at once; then it waits between attempts, as after other refusals.
+/// How often a request is retried at once after `WrongRange` changed its route. Further retries use the
+/// normal backoff.
 pub const MOVES_AT_ONCE_MAX: u32 = 4;
-/// Bodies of forwarded requests and answers at least this long are kept as slices of the buffer they came in.
+/// The size from which the body of a forwarded request or response stays a slice of its network buffer
+/// instead of being copied.
 pub const SLICE_BYTES_MIN: usize = 16 << 10;
-/// Answers to another node that are longer are fetched in pieces.
+/// The longest response that is sent to another node in one message. Longer ones are fetched in chunks.
 pub const WHOLE_BYTES_MAX: usize = transport_quic::limits::CALL_BYTES_MAX - HEAD;
 /// The longest payload of a forwarded request. It leaves room for a fence and for a relay's header.
 pub const FORWARDED_BYTES_MAX: usize = WHOLE_BYTES_MAX - FENCE_BYTES - RELAY_HEAD;
-/// Bytes of a piece of a long answer: what waits behind it on the link should not wait long.
+/// The size of one chunk of a long response. It bounds the delay of the messages that are queued behind it on
+/// the link.
 pub const PIECE_BYTES_MAX: usize = 4 << 20;
-/// How long such an answer waits for its next piece to be fetched.
+/// How long a stored long response is kept while its next chunk is not fetched.
 pub const PARCEL_KEPT: Duration = Duration::from_secs(10);
-/// Bytes of all answers that wait so; the outcome of one more is unknown to who asked.
+/// The maximum total size of the long responses that wait to be fetched. Beyond it, a read fails and a write
+/// gets an unknown outcome.
 pub const PARCELS_BYTES_MAX: usize = 256 << 20;
 
 const _: () = assert!(PIECE_BYTES_MAX < WHOLE_BYTES_MAX && WHOLE_BYTES_MAX < PARCELS_BYTES_MAX);
@@ -38,22 +43,22 @@ const _: () = assert!(BACKOFF_MIN.as_nanos() < BACKOFF_MAX.as_nanos());
 pub const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a forwarded request waits before its node is pinged, and the shortest interval between two pings.
 pub const PING_AFTER: Duration = Duration::from_millis(50);
-/// A node counts as silent if no response of any kind arrives for this long after a ping.
+/// The time after a ping at which a node counts as silent, if no response of any kind has arrived.
 pub const SILENT_AFTER: Duration = Duration::from_millis(250);
 /// After this long without a response from a node, a write is sent there only after the node has confirmed that it leads.
 pub const IDLE_AFTER: Duration = Duration::from_millis(250);
 /// The time that a forwarded request waits before the other replicas are asked whether they lead.
 pub const SEARCH_AFTER: Duration = Duration::from_millis(250);
-/// The interval between two such searches for leaders.
+/// The interval between two searches for the new leaders of groups with overdue requests.
 pub const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of groups in one search. Further groups wait for the next search.
+/// The maximum number of groups in one search for leaders. Further groups wait for the next search.
 pub const SEARCHES_MAX: usize = 256;
 /// The time that a read waits on a silent path before it is repeated on another path to the same node.
 pub const REROUTE_AFTER: Duration = Duration::from_secs(1);
 /// The number of times that one request may be repeated because its path became silent.
 pub const REROUTES_MAX: u8 = 2;
-/// The number of relays between a gateway and a leader. The second one serves a gateway that reaches only a replica which is
-/// itself cut from the leader.
+/// The maximum number of relays between a gateway and a leader. The second one serves a gateway that reaches
+/// only a replica which is itself cut off from the leader.
 pub const RELAYS_MAX: u8 = 2;
 /// The number of nodes without a replica of the group that one search for a relay tries.
 pub const OTHER_RELAYS_MAX: usize = 4;
@@ -68,7 +73,7 @@ pub const GROUPS_PRUNED_FROM: usize = 1024;
 const _: () = assert!(RELAY_PING_INTERVAL.as_millis() + BACKOFF_MAX.as_millis() < RELAY_VALID.as_millis());
 const _: () = assert!(BACKOFF_MAX.as_millis() < IDLE_AFTER.as_millis());
 
-/// Bytes before the variable part.
+/// The length of the header that precedes the variable part of a forwarded request or outcome.
 pub(super) const HEAD: usize = 1 + 1 + 8;
 
 /// The length of an encoded fence.
@@ -77,10 +82,10 @@ pub(super) const FENCE_BYTES: usize = 5 * 8;
 /// The number of bytes that precede a request on its way to a relay.
 pub(super) const RELAY_HEAD: usize = HEAD + 8 + 1;
 
-/// Low bits of a number that name the shard.
+/// The number of low bits of a request number that select the shard.
 pub(super) const SHARD_BITS: u32 = 4;
 
-/// Bits above them that name the slot.
+/// The number of bits of a request number, above the shard bits, that select the slot.
 pub(super) const INDEX_BITS: u32 = 28;
 
 const _: () = assert!(crate::kv::limits::GET_AT_ONCE_BYTES_MAX < transport_quic::limits::CALL_BYTES_MAX);

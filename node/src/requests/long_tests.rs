@@ -1,4 +1,4 @@
-//! Answers that are longer than one message between nodes.
+//! Tests of responses that are longer than one message between nodes.
 
 use super::limits::{PARCELS_BYTES_MAX, WHOLE_BYTES_MAX};
 use super::*;
@@ -49,7 +49,8 @@ fn requests(node: u64, push: Push, call: Call) -> Requests {
     })
 }
 
-/// Node 1, which forwards to node 2, whose worker answers with so many bytes. Of what passes between them, one message is lost.
+/// Forwards a request from node 1 to node 2, whose worker responds with `length` bytes. The reply to call
+/// number `lost` is dropped. Returns the outcome and node 2.
 fn forwarded(kind: Kind, length: usize, lost: Option<usize>) -> (Outcome, Requests) {
     let answer = Outcome::Answered(Bytes::from(vec![0; length]));
     let push: Push = Arc::new(move |_, event| match event {

@@ -1,5 +1,6 @@
-//! The table of open requests: everything submitted and not yet answered. Whoever takes an entry out answers it, so
-//! that each is answered exactly once.
+//! The table of open requests, which are those that were submitted and not yet answered.
+//!
+//! The thread that removes an entry is responsible for it, so each request is answered exactly once.
 
 use super::limits::{INDEX_BITS, OPEN_PER_SHARD_MAX, SHARD_BITS, SHARDS};
 use super::reach::Path;
@@ -9,47 +10,48 @@ use multiraft::{GroupId, NodeId, Refusal, Ticket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Where a request is now.
+/// The current location of an open request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Refused for this reason; waits to be sent again.
+    /// The request was refused for this reason, and waits to be retried.
     Waiting(Refusal),
-    /// With a worker of this node.
+    /// The request is with a worker of this node.
     Here,
-    /// Sent to this node.
+    /// The request was forwarded to the given node.
     At(NodeId),
 }
 
-/// One open request.
+/// A request that was submitted and is not yet answered.
 #[derive(Debug)]
 pub(super) struct Open {
-    /// Kept for sending it again.
+    /// The original request, which is kept for retries.
     pub(super) request: Request,
-    /// The group it is routed to.
+    /// The group to which the request was last routed.
     pub(super) group: GroupId,
-    /// Of that group's range, when it was sent there; 0: not known.
+    /// The generation of the group's range when the request was routed, or 0 if it is unknown.
     pub(super) generation: u64,
-    /// How often it was sent to a group that did not hold its key.
+    /// The number of times that the request went to a group that did not hold its key.
     pub(super) moves: u32,
-    /// Who waits.
+    /// The ticket through which the caller receives the outcome.
     pub(super) ticket: Ticket,
-    /// The door it came in by.
+    /// The API through which the request arrived.
     pub(super) api: Api,
-    /// What it is part of.
+    /// The command and the client that the request belongs to, for the slow log.
     pub(super) source: Source,
-    /// When it came.
+    /// The time at which the request was submitted.
     pub(super) submitted: Instant,
-    /// When it was sent last.
+    /// The time at which the request was last sent to a worker or to another node.
     pub(super) dispatched: Instant,
-    /// When to give up.
+    /// The time at which the request times out.
     pub(super) deadline: Instant,
-    /// Refusals so far.
+    /// The number of refusals so far, which determines the backoff.
     pub(super) refusals: u32,
-    /// Where it is.
+    /// The current location of the request.
     pub(super) place: Place,
-    /// Details of the last time that it was forwarded.
+    /// The details of the latest attempt to forward the request.
     pub(super) attempt: Attempt,
-    /// Whether it has gone straight to a leader that a refusal named, without waiting since.
+    /// Whether the request has followed a leader hint since its last backoff. Only one hint is followed
+    /// without a delay.
     pub(super) has_followed: bool,
     /// The number of times that the request was repeated because its path became silent.
     pub(super) reroutes: u8,
@@ -58,11 +60,11 @@ pub(super) struct Open {
 /// The details of one attempt to forward a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Attempt {
-    /// The relay that it was sent to, if any.
+    /// The relay to which the request was sent, if any.
     pub(super) via: Option<NodeId>,
     /// Whether a write was sent without its payload, only to ask for the leader's tenure. Such an attempt has no effect.
     pub(super) is_inquiry: bool,
-    /// Whether another node has been found to lead the group since.
+    /// Whether a different leader of the group has been found since the request was sent.
     pub(super) is_deposed: bool,
 }
 
@@ -86,8 +88,8 @@ impl Open {
     }
 }
 
-/// All open requests. A number names one submission: sending again makes a new one, so an answer to an earlier
-/// submission finds nothing.
+/// The table of all open requests. Each attempt of a request gets a new number, so a late response to an
+/// earlier attempt finds no entry.
 #[derive(Default)]
 pub(super) struct Table {
     shards: [Mutex<Shard>; SHARDS],
@@ -97,7 +99,7 @@ pub(super) struct Table {
 struct Shard {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// Those that another node has.
+    /// The number of requests in this shard that are forwarded to another node.
     away: usize,
 }
 
@@ -108,13 +110,13 @@ struct Slot {
 }
 
 impl Table {
-    /// Adds a request and numbers it; gives it back when its shard is full.
+    /// Adds a request and returns its number. Returns the request as the error if its shard is full.
     pub(super) fn insert(&self, open: Open) -> Result<u64, Box<Open>> {
         let shard = open.group.0 as usize % SHARDS;
         self.shard(shard).insert(open).map(|number| number | shard as u64)
     }
 
-    /// Takes a request out; None when it was taken already.
+    /// Removes and returns a request, or `None` if it was already removed.
     pub(super) fn take(&self, number: u64) -> Option<Open> {
         self.shard(number as usize % SHARDS).take(number)
     }
@@ -125,7 +127,7 @@ impl Table {
         shard.slot(number)?.1.open.as_ref().map(look)
     }
 
-    /// Calls `visit` for each request that another node has.
+    /// Calls `visit` for each request that is forwarded to another node.
     pub(super) fn visit_away(&self, mut visit: impl FnMut(&Open)) {
         for shard in (0..SHARDS)
             .map(|shard| self.shard(shard))
@@ -136,7 +138,7 @@ impl Table {
         }
     }
 
-    /// Takes out the requests that another node has and for which `wanted` returns `true`.
+    /// Removes and returns the forwarded requests for which `wanted` returns `true`.
     pub(super) fn take_away(&self, wanted: impl Fn(&Open) -> bool) -> Vec<Open> {
         let mut taken = Vec::new();
         for mut shard in (0..SHARDS)
@@ -148,7 +150,7 @@ impl Table {
         taken
     }
 
-    /// Takes every request out whose deadline has passed. Returns them and how many remain.
+    /// Removes the requests whose deadline has passed. Returns them and the number of requests that remain.
     pub(super) fn take_expired(&self, now: Instant) -> (Vec<Open>, usize) {
         let (mut expired, mut left) = (Vec::new(), 0);
         for shard in 0..SHARDS {
@@ -164,7 +166,8 @@ impl Table {
     pub(super) fn recall(&self, group: GroupId, leader: NodeId, until: Instant) -> Vec<Open> {
         let mut taken = Vec::new();
         let mut shard = self.shard(group.0 as usize % SHARDS);
-        // Whoever tells of a new leader is in a hurry, and as a rule there are none.
+        // Skip the scan in the usual case that nothing is forwarded, because the thread that reports a new
+        // leader must not be delayed.
         if shard.away > 0 {
             let is_elsewhere =
                 |open: &Open| open.group == group && open.is_away() && open.place != Place::At(leader);
@@ -178,7 +181,7 @@ impl Table {
         taken
     }
 
-    /// Takes every request out.
+    /// Removes and returns all requests.
     pub(super) fn take_all(&self) -> Vec<Open> {
         let mut all = Vec::new();
         for shard in 0..SHARDS {
@@ -225,7 +228,7 @@ impl Shard {
         Some(open)
     }
 
-    /// Returns how many remain open.
+    /// Moves the requests for which `wanted` returns `true` into `taken`. Returns the number that remain.
     fn take_where(&mut self, wanted: impl Fn(&Open) -> bool, taken: &mut Vec<Open>) -> usize {
         let mut left = 0;
         for (index, slot) in self.slots.iter_mut().enumerate() {

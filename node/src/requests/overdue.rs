@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// The schedule of the checks.
+/// The schedule of the checks for overdue requests and of the searches for new leaders.
 #[derive(Default)]
 pub(super) struct Overdue {
     next_check: Option<Instant>,

@@ -12,7 +12,7 @@ use multiraft::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The way to a node.
+/// A network path to a node, either direct or through a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Path {
     pub(super) to: NodeId,
@@ -152,7 +152,7 @@ impl Reach {
         self.peers.entry(node).or_default().is_down = true;
     }
 
-    /// Records that the direct ping to `node` has ended.
+    /// Records that the direct ping to `node` was answered or has failed.
     pub(super) fn on_ping_ended(&mut self, node: NodeId, is_answered: bool) {
         let peer = self.peers.entry(node).or_default();
         peer.is_ping_in_flight = false;

@@ -1,5 +1,5 @@
-//! Requests of all kinds while ranges are split between the moment they are sent and the moment they are applied.
-//! Nobody who asks may notice.
+//! Tests of requests whose range splits after they are sent and before they are applied. Callers must not
+//! notice the split.
 
 use super::wire::{decode_request, encode_moved, encode_outcome};
 use super::*;
@@ -20,15 +20,15 @@ use std::sync::mpsc::{Sender, channel};
 type Rows = BTreeMap<Bytes, Bytes>;
 
 const WAIT: Duration = Duration::from_secs(20);
-/// The node that routes; it has replicas of nothing unless a test says so.
+/// The node that routes the requests. It has no replicas unless a test adds one.
 const HERE: NodeId = NodeId(1);
 
-/// Every group of a cluster, with its keys.
+/// A model of a cluster that holds every range with its rows.
 struct Cluster {
     ranges: Mutex<BTreeMap<GroupId, (RangeDescriptor, Rows)>>,
-    /// Where the next requests find the cluster split, one before each that is applied.
+    /// The keys at which to split, one before each of the next requests is applied.
     splits: Mutex<Vec<Bytes>>,
-    /// Nodes answer with what they know of ranges.
+    /// Whether a `WrongRange` response includes the responder's range descriptors.
     tells: bool,
     applied: Mutex<usize>,
 }
@@ -91,7 +91,7 @@ impl Cluster {
         }
     }
 
-    /// What another node replies.
+    /// Returns the reply of a remote node to an encoded request.
     fn reply(&self, request: Bytes) -> Bytes {
         let item = decode_request(request).unwrap();
         if item.payload.is_empty() {
@@ -115,7 +115,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Node 1 of this cluster, that knows the ranges as they are now.
+    /// Starts node 1 with routes for the cluster's current ranges.
     fn node(self: &Arc<Self>) -> Requests {
         self.node_that_knows(&self.descriptors())
     }
@@ -153,7 +153,7 @@ fn range(group: u64, generation: u64, start: &'static [u8], end: Option<&'static
     }
 }
 
-/// Moves the keys from `at` on into rows of their own.
+/// Removes the keys from `at` onwards from `rows`, and returns them as new rows.
 fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
     let scan = Query::Scan(Scan {
         start: Slice(at),
@@ -384,7 +384,8 @@ fn a_forwarded_request_is_answered_with_what_this_node_knows() {
     assert_eq!(result, Ok(CallResult::Moved(vec![left, right])));
 }
 
-/// Sends inline commands one by one; each reply as one line, elements separated by spaces.
+/// A minimal Redis client that sends inline commands. It formats each reply as one line, with spaces between
+/// elements.
 struct Redis(BufReader<TcpStream>);
 
 impl Redis {
@@ -417,7 +418,7 @@ impl Redis {
     }
 }
 
-/// A Redis client at a node of this cluster.
+/// Starts a node with a Redis gateway, and returns a connected client, the gateway and the node.
 fn redis(cluster: &Arc<Cluster>) -> (Redis, RespGateway, Requests) {
     let node = cluster.node();
     let options = RespOptions {
@@ -473,7 +474,7 @@ fn walks_see_every_key_once_while_ranges_are_split_under_them() {
     assert_eq!(page, "[nil [k57 vk57 k58 vk58]]");
 }
 
-/// All keys by FLOTILLA.SCAN.
+/// Returns all keys from `start` onwards, using `FLOTILLA.SCAN`.
 fn walk(redis: &mut Redis, start: &str, limit: usize) -> Vec<String> {
     let (mut keys, mut next) = (Vec::new(), format!("\"{start}\""));
     while next != "nil" {
@@ -485,7 +486,7 @@ fn walk(redis: &mut Redis, start: &str, limit: usize) -> Vec<String> {
     keys
 }
 
-/// All keys by SCAN.
+/// Returns all keys, using `SCAN`.
 fn cursor_walk(redis: &mut Redis) -> Vec<String> {
     let (mut keys, mut cursor) = (Vec::new(), "0".to_owned());
     loop {

@@ -1,4 +1,4 @@
-//! Routing against a scripted worker and scripted links.
+//! Tests of request routing with a scripted worker and scripted links.
 
 use super::*;
 use crate::meta::descriptor::RangeDescriptor;
@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 const GROUP: GroupId = GroupId(2);
 const WAIT: Duration = Duration::from_secs(10);
 
-/// Collects outcomes.
+/// A stand-in for a gateway that sends each outcome to a channel.
 struct Gateway(Mutex<Sender<(u64, Outcome)>>);
 
 impl AnswerSink for Gateway {
@@ -20,7 +20,7 @@ impl AnswerSink for Gateway {
     }
 }
 
-/// Node 1 of nodes 1 to 3, with what it hands to its worker and to its links.
+/// Node 1 of a three-node cluster, with channels that capture its worker events and its calls to other nodes.
 struct Node {
     requests: Requests,
     worker: Receiver<Event>,
@@ -85,13 +85,13 @@ fn node() -> Node {
 }
 
 impl Node {
-    /// An answer or a refusal named this leader.
+    /// Sets the leader in the routes, as if a response or a refusal had named it.
     fn learn_leader(&self, leader: u64) {
         let routes = self.requests.shared.view.routes();
         routes.learn_leader(GROUP, Some(NodeId(leader)));
     }
 
-    /// The replica here heard of this leader, or that there is none.
+    /// Simulates that the local replica has learned of a new leader, or of its absence.
     fn hear_of_leader(&self, leader: Option<u64>) {
         let change = LeadershipChange {
             term: Term(1),
@@ -118,7 +118,7 @@ impl Node {
         self.requests.service(Api::Resp).submit(request, ticket);
     }
 
-    /// The next ticket that the worker gets.
+    /// Waits for the next request that reaches the worker, and returns its ticket.
     fn at_worker(&self) -> Ticket {
         match self.worker.recv_timeout(WAIT).unwrap() {
             Event::Read { ticket, .. } | Event::Propose { ticket, .. } => ticket,
@@ -126,7 +126,7 @@ impl Node {
         }
     }
 
-    /// The next call to another node.
+    /// Waits for the next call to another node, and returns it.
     fn called(&self) -> (NodeId, Item, Done) {
         self.calls.recv_timeout(WAIT).unwrap()
     }

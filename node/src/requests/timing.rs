@@ -1,5 +1,5 @@
-//! What is noted of a request when it ends: it is counted, the stages of some writes go into the metrics, and a slow one into the slow
-//! log.
+//! Records completed requests. Every request is counted, the stages of sampled writes go into the metrics,
+//! and slow requests go into the slow log.
 
 use super::open::Place;
 use super::{Shared, code_of, op_of};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use multiraft::{GroupId, Outcome};
 use std::time::{Duration, Instant};
 
-/// The way that a request went.
+/// The origin, route and timestamps of a completed request.
 pub(super) struct Way<'a> {
     pub(super) api: Api,
     pub(super) source: &'a Source,
@@ -20,7 +20,7 @@ pub(super) struct Way<'a> {
     pub(super) payload: &'a Bytes,
     pub(super) group: GroupId,
     pub(super) submitted: Instant,
-    /// When it went where it is.
+    /// The time at which the request was last sent to a worker or to another node.
     pub(super) dispatched: Instant,
     pub(super) place: Place,
 }
@@ -53,7 +53,8 @@ impl Shared {
         }
     }
 
-    /// None: it is no client's. Of what other nodes send, that is told by the keys.
+    /// Returns the slow log entry of a request, or `None` if it did not come from a client. A forwarded
+    /// request counts as a client's if it names a key in a data range.
     fn describe(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Option<Slow> {
         let touched = match way.kind {
             Kind::Read => Touched::by_query(way.payload, 0),
@@ -83,7 +84,8 @@ impl Shared {
         })
     }
 
-    /// What came before it was sent for the last time is `route`: refusals, and the waits after them.
+    /// Returns the duration of each stage of a request. The stage `route` covers the refusals and backoffs
+    /// before the last attempt.
     fn stages_of(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Vec<(&'static str, Duration)> {
         let route = way.dispatched - way.submitted;
         let rest = took.saturating_sub(route);

@@ -1,25 +1,29 @@
-//! The byte form of a forwarded request and of its outcome. Versioned; decoding trusts nothing.
+//! The wire format of forwarded requests and their outcomes. It is versioned, and decoding validates all
+//! input.
 //!
 //! ```text
 //! request: format u8 = 1 | kind u8 | group u64 | payload
 //! outcome: format u8 = 1 | code u8 | node u64 | answer
 //! ```
-//! Integers are little-endian. The answer of code 9 (`WrongRange`) is what the answering node knows of the range and of
-//! those right of it: `(length u32 | descriptor)*`.
 //!
-//! An answer that is too long for one message comes with code 10: in place of the node its number, then `length u64` and the first
-//! piece. The others are asked for with kind 2 (in place of the group that number, then `start u64`), and come as answers. An older
-//! node takes code 10 for garbage and the outcome for unknown, as it does when a long answer does not come at all.
+//! Integers are little-endian. With code 9 (`WrongRange`), the answer holds the descriptors that the
+//! responding node knows of the range and of the ranges to its right: `(length u32 | descriptor)*`.
 //!
-//! These forms need `FENCING_LEVEL`. An older node replies to them with no bytes.
+//! An answer that is too long for one message has code 10. The node field then holds the answer's ID,
+//! followed by `length u64` and the first chunk. The other chunks are requested with kind 2, which has that
+//! ID in the group field, followed by `start u64`. They arrive as ordinary answers. An older node treats code
+//! 10 as malformed and the outcome as unknown, just as when a long answer does not arrive at all.
+//!
+//! The following forms need `FENCING_LEVEL`. An older node replies to them with no bytes.
 //!
 //! ```text
 //! fenced write:    1 | kind 3 | group u64 | origin u64 | incarnation u64 | abandoned u64 | term u64 | merges u64 | payload
 //! its rejection:   1 | code 11 | term u64 | merges u64
 //! relayed request: 1 | kind 4 | destination u64 | group u64 | relays left u8 | request
 //! ```
-//! A ping is an empty read of group 0, which does not exist, so an older node refuses it. A newer node responds with code 12, and
-//! each relay adds one to the number in place of the node.
+//!
+//! A ping is an empty read of group 0, which does not exist, so an older node refuses it. A newer node
+//! responds with code 12, and each relay adds one to the number in the node field.
 
 use super::fence::{Era, Fence, Tenure};
 use super::limits::{HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
@@ -30,11 +34,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::{GroupId, NodeId, Outcome, Refusal, Term};
 
 const FORMAT: u8 = 1;
-/// The kind of a request for another piece.
+/// The kind byte of a request for the next chunk of a long answer.
 const MORE: u8 = 2;
-/// The kind of a write with a fence.
+/// The kind byte of a write with a fence.
 const FENCED_WRITE: u8 = 3;
-/// The kind of a request that is to be passed on.
+/// The kind byte of a request that the receiver must relay to another node.
 const RELAYED: u8 = 4;
 const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
@@ -43,12 +47,12 @@ const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) group: GroupId,
-    /// `None` for a read, and for a write in a cluster that has older nodes.
+    /// The fence of a write. `None` for a read, and for a write in a cluster that has older nodes.
     pub(super) fence: Option<Fence>,
     pub(super) payload: Bytes,
 }
 
-/// The bytes are not what they should be.
+/// The error for bytes that are not a valid forwarded request or outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed forwarded request or outcome")]
 pub(super) struct Malformed;
@@ -142,12 +146,13 @@ pub(super) fn decode_relayed(bytes: &Bytes) -> Option<Relayed> {
     })
 }
 
-/// Asks for the piece of a long answer that begins at this byte.
+/// Encodes a request for the chunk of the long answer `number` that begins at byte `start`.
 pub(super) fn encode_more(number: u64, start: usize) -> Bytes {
     encode(MORE, number, &(start as u64).to_le_bytes())
 }
 
-/// The number of a long answer and the start of a piece; None: another request.
+/// Decodes a request for a chunk into the answer's ID and the chunk's offset. Returns `None` for any other
+/// bytes.
 pub(super) fn decode_more(bytes: &Bytes) -> Option<(u64, usize)> {
     if bytes.get(1) != Some(&MORE) {
         return None;
@@ -157,24 +162,25 @@ pub(super) fn decode_more(bytes: &Bytes) -> Option<(u64, usize)> {
     Some((number, start))
 }
 
-/// The first piece of a long answer.
+/// The first chunk of a long answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Beginning {
-    /// By which the others are asked for.
+    /// The ID with which the remaining chunks are requested.
     pub(super) number: u64,
-    /// Of the whole answer.
+    /// The length of the whole answer in bytes.
     pub(super) length: u64,
     pub(super) first: Bytes,
 }
 
-/// What became of a forwarded request.
+/// The decoded response to a forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CallResult {
-    /// This.
+    /// The request completed with this outcome.
     Ended(Outcome),
-    /// It was answered at length.
+    /// The answer is too long for one message, and this is its first chunk.
     Begun(Beginning),
-    /// Nothing was done: the key is served elsewhere. What that node knows.
+    /// The range does not hold the key, so nothing was done. Holds the descriptors that the responding node
+    /// knows.
     Moved(Vec<RangeDescriptor>),
     /// The node leads the group with this tenure, and rejected the write because of its fence.
     Fenced(Tenure),
@@ -296,7 +302,7 @@ fn decode_outcome(bytes: Bytes) -> Result<Outcome, Malformed> {
     })
 }
 
-/// The code of an outcome, and the node a refusal names (0: none).
+/// Returns the wire code of an outcome, and the leader that a refusal names or 0.
 fn code_of(outcome: &Outcome) -> (u8, u64) {
     match outcome {
         Outcome::Answered(_) => (0, 0),

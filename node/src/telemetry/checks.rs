@@ -5,12 +5,13 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// What a check guards.
+/// The endpoint to which a health check belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The process works. Never depends on other nodes: a lost quorum must not restart the survivors.
+    /// The check belongs to `/livez` and tests that the process works. It never depends on other nodes,
+    /// because a lost quorum must not restart the survivors.
     Live,
-    /// The node can serve clients.
+    /// The check belongs to `/readyz` and tests that the node can serve clients.
     Ready,
 }
 
@@ -23,30 +24,31 @@ impl Kind {
     }
 }
 
-/// One named question. The error text says what is wrong.
+/// A named health check.
 pub struct Check {
-    /// What it guards.
+    /// The endpoint to which the check belongs.
     pub kind: Kind,
-    /// In `snake_case`; a label value.
+    /// The name of the check in `snake_case`. It is also used as a metric label.
     pub name: &'static str,
-    /// Asks. May block for up to a second.
+    /// Runs the check, and returns a description of the problem if it fails. May block for up to a second.
     pub ask: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
 }
 
-/// The checks of one node.
+/// The liveness and readiness checks of one node.
 pub struct Health {
     checks: Vec<Check>,
     metrics: Arc<Metrics>,
     started: AtomicBool,
     draining: AtomicBool,
-    /// Whether an operator has drained the node. That is not what the check `not_draining` tests.
+    /// Returns whether an operator has drained the node. This differs from the check `not_draining`, which
+    /// tests for a shutdown.
     is_drained: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// What all checks of one kind said.
+/// The results of all health checks of one kind.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Report {
-    /// True when every check passed.
+    /// Whether every check passed.
     pub passed: bool,
     /// One line per check, `[+]name ok` or `[-]name failed: why`, then a verdict.
     pub text: String,
@@ -55,7 +57,7 @@ pub struct Report {
 }
 
 impl Health {
-    /// A node that has not started yet.
+    /// Creates the health checks of a node that has not finished starting.
     pub fn new(metrics: Arc<Metrics>, checks: Vec<Check>) -> Health {
         Health {
             checks,
@@ -73,17 +75,18 @@ impl Health {
         self
     }
 
-    /// Everything that serves clients runs now.
+    /// Records that all components that serve clients are running.
     pub fn set_started(&self) {
         self.started.store(true, Ordering::Relaxed);
     }
 
-    /// The node is stopping: no new clients, please.
+    /// Records that the node is shutting down, so that `/readyz` fails and new clients go elsewhere.
     pub fn set_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    /// Asks every check of this kind. May block for about a second per check: not for a runtime's own threads.
+    /// Runs every check of this kind. May block for about a second per check, so do not call it on an async
+    /// runtime's thread.
     pub fn report(&self, kind: Kind) -> Report {
         let mut report = Report {
             passed: true,
@@ -130,7 +133,7 @@ impl Health {
     }
 }
 
-/// Its checks are not asked any more: what they said last would be told for ever.
+/// Removes the metrics of the checks, which would otherwise export their last results forever.
 impl Drop for Health {
     fn drop(&mut self) {
         for check in &self.checks {

@@ -1,6 +1,8 @@
-//! Writes log lines to standard error without ever blocking whoever logs: a terminal after Ctrl-S, or a log driver that hangs,
-//! would stop the node. Lines go into a buffer, from which a thread of their own writes them; what does not fit is dropped and
-//! counted. Which lines there are is the business of `tracing`.
+//! Writes log lines to standard error without blocking the thread that logs.
+//!
+//! Otherwise a terminal after Ctrl-S, or a log driver that hangs, would stop the node. Lines go into a buffer
+//! that a dedicated thread writes out. Lines that do not fit are dropped and counted. Filtering is left to
+//! `tracing`.
 
 use crate::options::values;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -17,18 +19,18 @@ use tracing_subscriber::reload::Handle;
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::log";
 
-/// Bytes of lines that may wait.
+/// The maximum number of bytes of log lines in the buffer.
 const WAITING_BYTES_MAX: usize = 1 << 20;
-/// How long the end of the process waits for the last lines to be written.
+/// How long an exiting process waits for the remaining log lines to be written.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 static LINES: OnceLock<Lines> = OnceLock::new();
 
-/// Which lines are written, and the way to change that.
+/// The current log filter, and the function that replaces it.
 static LEVEL: Mutex<Option<(String, Reload)>> = Mutex::new(None);
 type Reload = Box<dyn Fn(EnvFilter) -> bool + Send>;
 
-/// Lines that wait.
+/// The buffer of log lines that have not been written yet.
 #[derive(Debug, Default)]
 struct Lines {
     queue: Mutex<Queue>,
@@ -39,15 +41,15 @@ struct Lines {
 #[derive(Debug, Default)]
 struct Queue {
     lines: Vec<u8>,
-    /// Bytes that came, and those of them that are written.
+    /// The total number of bytes that were queued. `gone` counts those that have been written.
     came: u64,
     gone: u64,
-    /// Lines that did not fit, and how many of them the log has not told of.
+    /// The total number of lines that did not fit. `untold` counts those whose loss has not been logged yet.
     dropped: u64,
     untold: u64,
 }
 
-/// Takes lines from now on, and writes them to standard error.
+/// Starts the thread that writes buffered log lines to standard error. Does nothing if it is already running.
 pub(crate) fn start() -> io::Result<()> {
     if LINES.get().is_some() {
         return Ok(());
@@ -56,7 +58,7 @@ pub(crate) fn start() -> io::Result<()> {
     let tell = |lines| {
         tracing::warn!(
             target: LOG_TARGET, lines,
-            "nobody took the log's lines for a while: some were dropped"
+            "dropped log lines because standard error was not read fast enough"
         )
     };
     let lines = LINES.get_or_init(Lines::default);
@@ -64,30 +66,33 @@ pub(crate) fn start() -> io::Result<()> {
     thread.spawn(move || lines.carry(Patient(out), tell)).map(drop)
 }
 
-/// From now on the level, which is this, can be changed.
+/// Stores the current `level` and the handle through which `set_level` changes it.
 pub(crate) fn keep_level<S: 'static>(level: &str, handle: Handle<EnvFilter, S>) {
     let reload = Box::new(move |filter| handle.reload(filter).is_ok());
     *LEVEL.lock().unwrap_or_else(PoisonError::into_inner) = Some((level.to_owned(), reload));
 }
 
-/// As `log.level` is written; empty: whoever embeds the node logs in its own way.
+/// Returns the log filter in the syntax of `log.level`. It is empty if a program that embeds the node has set
+/// up its own logging.
 pub(crate) fn level() -> String {
     let kept = LEVEL.lock().unwrap_or_else(PoisonError::into_inner);
     kept.as_ref().map(|(level, _)| level.clone()).unwrap_or_default()
 }
 
-/// A level as `tracing` takes it. That panics on some texts that are not ASCII.
+/// Validates a log filter and returns it in the form that `tracing` accepts. Rejects non-ASCII text, on some
+/// of which `tracing` panics.
 pub(crate) fn checked_level(text: &str) -> Result<String, String> {
     let level = values::log_filter(text)?;
     match level.is_ascii() && EnvFilter::try_new(&level).is_ok() {
         true => Ok(level),
         false => Err(format!(
-            "`{text}` names no module: write it like info,transport_quic=debug"
+            "invalid log filter `{text}`: expected a level and optional module levels, such as \
+             info,transport_quic=debug"
         )),
     }
 }
 
-/// What is no level changes nothing.
+/// Changes the log filter. An invalid filter is ignored.
 pub(crate) fn set_level(wanted: &str) {
     let Ok(wanted) = &checked_level(wanted) else {
         return;
@@ -96,35 +101,36 @@ pub(crate) fn set_level(wanted: &str) {
     if let (Some((level, reload)), Ok(filter)) = (&mut *kept, EnvFilter::try_new(wanted))
         && level != wanted
     {
-        tracing::info!(target: LOG_TARGET, from = level, to = wanted, "the level of this log is to change");
+        tracing::info!(target: LOG_TARGET, from = level, to = wanted, "changing the log level");
         if reload(filter) {
-            tracing::info!(target: LOG_TARGET, level = wanted, "this log has another level");
+            tracing::info!(target: LOG_TARGET, level = wanted, "changed the log level");
             wanted.clone_into(level);
         }
     }
 }
 
-/// Lines dropped since the start.
+/// Returns the number of log lines that were dropped since the process started.
 pub(crate) fn dropped() -> u64 {
     LINES.get().map_or(0, |lines| lines.queue().dropped)
 }
 
-/// Waits a moment until everything is written. False: nobody reads standard error, and who writes to it may wait for ever.
+/// Waits briefly until all buffered lines are written. Returns `false` if standard error is not being read,
+/// so that a write to it could block forever.
 pub(crate) fn flush() -> bool {
     LINES
         .get()
         .is_none_or(|lines| lines.flush(LAST_WORDS) && takes_more(io::stderr()))
 }
 
-/// Says something on standard error that is no line of the log, after those that came before it.
+/// Prints `text` to standard error after the buffered log lines. Prints nothing if standard error is blocked.
 pub(crate) fn say(text: &str) {
     if flush() {
-        // Nowhere is left to report that standard error is gone.
+        // A failure to write to standard error cannot be reported anywhere.
         let _ = writeln!(io::stderr(), "{text}");
     }
 }
 
-/// Ends the process with the reason's exit code, whether anybody hears why or not.
+/// Prints `message` if possible, and exits the process with the exit code of `reason`.
 pub(crate) fn exit(reason: ExitReason, message: String) -> ! {
     say(&format!("flotilla: {message}"));
     std::process::exit(reason.code())
@@ -135,11 +141,11 @@ fn takes_more(out: impl AsFd) -> bool {
     let patience = Timespec {
         tv_sec: 1,
         tv_nsec: 0,
-    }; // a pipe is full for a moment after a burst
+    }; // a pipe can be full for a moment after a burst
     !matches!(poll(&mut asked, Some(&patience)), Ok(0))
 }
 
-/// Where `tracing` writes: each call has one line.
+/// The writer for `tracing`, which passes one log line in each call.
 #[derive(Debug)]
 pub(crate) struct Writer;
 
@@ -157,7 +163,8 @@ impl Write for Writer {
     }
 }
 
-/// Waits where another program that shares the terminal or pipe has made it refuse to.
+/// A writer that waits on `WouldBlock`, because another program may have made a shared terminal or pipe
+/// non-blocking.
 struct Patient<W>(W);
 
 impl<W: Write + AsFd> Write for Patient<W> {
@@ -182,7 +189,7 @@ impl Lines {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Never waits.
+    /// Queues a line without blocking. Drops the line if the buffer is full.
     fn push(&self, line: &[u8]) {
         let mut queue = self.queue();
         if queue.lines.len() + line.len() > WAITING_BYTES_MAX {
@@ -195,7 +202,7 @@ impl Lines {
         self.filled.notify_one();
     }
 
-    /// True when everything is written that came before.
+    /// Waits up to `patience` until all lines queued so far are written. Returns `false` on a timeout.
     fn flush(&self, patience: Duration) -> bool {
         let queue = self.queue();
         let came = queue.came;
@@ -204,7 +211,8 @@ impl Lines {
         !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 
-    /// Writes until the process ends. `tell` logs how many lines were dropped, when there is room for a line again.
+    /// Writes queued lines to `out` until the process exits. Calls `tell` with the number of dropped lines
+    /// once the buffer has space again.
     fn carry(&self, mut out: impl Write, tell: impl Fn(u64)) {
         loop {
             let is_idle = |queue: &mut Queue| queue.lines.is_empty();
@@ -215,7 +223,7 @@ impl Lines {
             if untold > 0 {
                 tell(untold);
             }
-            // Nowhere is left to report that standard error is gone.
+            // A failure to write to standard error cannot be reported anywhere.
             let _ = out.write_all(&lines);
             self.queue().gone += lines.len() as u64;
             self.written.notify_all();

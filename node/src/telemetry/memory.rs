@@ -1,4 +1,5 @@
-//! How much memory a node needs by its options, and whether it may have that much. `tests/peers/storage.py` measures what it takes.
+//! Estimates the memory that a node needs from its options, and compares it with the process's limit.
+//! `tests/peers/storage.py` measures the actual use.
 
 use crate::options::NodeOptions;
 use std::path::Path;
@@ -10,7 +11,8 @@ const MIB: u64 = 1 << 20;
 /// Control groups of version 1 show the absence of a limit as a number close to `i64::MAX`.
 const UNLIMITED: u64 = 1 << 62;
 
-/// The program, its threads and buffers; and for each worker, the newest entries and the requests under way.
+/// The memory for the program, its threads and its buffers. `PER_WORKER` adds each worker's newest entries
+/// and requests in flight.
 const BASE: u64 = 48 * MIB;
 const PER_WORKER: u64 = 48 * MIB;
 
@@ -19,12 +21,13 @@ const REDB_CACHE_MAX: u64 = 32 * MIB;
 /// The buffers of one checkpoint and one merge.
 const BACKGROUND_BUFFERS: u64 = 32 * MIB;
 
-/// Bytes that a node takes under full load.
+/// The estimated memory use of a node under full load, in bytes.
 #[derive(Debug, PartialEq, Eq)]
 struct Need {
-    /// When checkpoints fall behind, and the memtables hold three times their limit.
+    /// The peak while running, when checkpoints fall behind and the memtables hold three times their limit.
     running: u64,
-    /// A start reads what the log holds: as a rule two intervals between checkpoints, a quarter of the ring each.
+    /// The peak at startup, which reads the log. The log usually holds two checkpoint intervals of a quarter
+    /// of the ring each.
     starting: u64,
 }
 
@@ -41,7 +44,7 @@ impl Need {
     }
 }
 
-/// Says it in the log.
+/// Logs the estimated memory use, as a warning if it exceeds the limit of the control group.
 pub(crate) fn tell(options: &NodeOptions) {
     let (node, Need { running, starting }) = (options.node_id.0, Need::of(options));
     let (running_mib, starting_mib) = (running / MIB, starting / MIB);
@@ -50,30 +53,31 @@ pub(crate) fn tell(options: &NodeOptions) {
             target: LOG_TARGET, node,
             running_mib,
             starting_mib,
-            "memory that this node needs under full load, about"
+            "estimated memory use of this node under full load"
         ),
         Some(limit) => tracing::warn!(
             target: LOG_TARGET, node,
             running_mib,
             starting_mib,
             limit_mib = limit / MIB,
-            "this node may need more memory than it is allowed, and be killed: lower storage.memtable_bytes or \
-             storage.cache_bytes for running, storage.ring_bytes for starting"
+            "this node may exceed its memory limit and be killed; lower storage.memtable_bytes or \
+             storage.cache_bytes to reduce running_mib, or storage.ring_bytes to reduce starting_mib"
         ),
     }
 }
 
-/// Bytes that a node with these options takes under full load.
+/// Returns the estimated bytes of memory that a running node with these options uses under full load.
 pub(crate) fn needed(options: &NodeOptions) -> u64 {
     Need::of(options).running
 }
 
-/// Bytes that the process has; 0: the system does not say.
+/// Returns the resident memory of this process in bytes, or 0 if it is unknown.
 pub(crate) fn resident() -> u64 {
     told("/proc/self/status", "VmRSS:").unwrap_or_default()
 }
 
-/// Bytes that it may have; 0: the system does not say.
+/// Returns the lower of the control group's memory limit and the machine's memory in bytes, or 0 if both are
+/// unknown.
 pub(crate) fn allowed() -> u64 {
     let limits = own_limit().into_iter().chain(told("/proc/meminfo", "MemTotal:"));
     limits.min().unwrap_or_default()

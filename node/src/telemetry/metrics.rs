@@ -1,5 +1,8 @@
-//! Every metric of one node, as handles resolved once: no label look-up, no macro and no registry at a call site.
-//! With the files in `metrics/`, it is the only module that knows the metrics crate. It measures nothing itself and never blocks.
+//! Defines the Prometheus metrics of a node.
+//!
+//! Each metric is a handle that is resolved once, so a call site needs no label lookup, macro or registry.
+//! Only this module and its submodules use the `prometheus` crate. They measure nothing themselves and never
+//! block.
 
 use crate::range_ops::audit::Verdict;
 use crate::range_ops::split::halves::Indivisible;
@@ -16,52 +19,52 @@ use transport_quic::{By, Refusal, Refusals};
 pub type Counter = IntCounter;
 /// A value that goes up and down.
 pub type Gauge = IntGauge;
-/// A gauge with a fraction (seconds).
+/// A gauge with a fractional value, such as seconds.
 pub type FloatGauge = prometheus::Gauge;
 
-/// Which door a request came in by.
+/// The API through which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
     /// RESP2 or RESP3 over TCP.
     Resp,
     /// The native protocol over QUIC.
     Native,
-    /// Another node that forwards its clients' requests.
+    /// A request that another node forwarded for one of its clients.
     Peer,
-    /// What the node asks by itself, such as stamps that expire keys.
+    /// A request that the node issues itself, such as an entry that expires keys.
     Internal,
 }
 
-/// The text of each `Api`, at its own index.
+/// The label value of each `Api`, indexed by its discriminant.
 const APIS: [&str; 4] = ["resp", "native", "peer", "internal"];
 
-/// Read or write.
+/// The kind of a request, for the `op` label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
     /// A linearizable read.
     Read,
-    /// A proposal.
+    /// A write that is proposed to the Raft log.
     Write,
 }
 
 const OPS: [&str; 2] = ["read", "write"];
 
-/// How a request ended.
+/// The outcome of a request, for the `code` label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// Answered.
+    /// The request was executed and answered.
     Ok,
-    /// No leader took it in time.
+    /// No leader accepted the request before its deadline.
     NotLeader,
-    /// Too much was waiting already.
+    /// The request was rejected because too many others were waiting.
     Overloaded,
-    /// It may or may not have taken effect.
+    /// The request may or may not have taken effect.
     Unknown,
     /// The process is stopping, or the group is not here.
     Unavailable,
-    /// It can never be taken.
+    /// The request can never be accepted, for example because it is too large.
     Invalid,
-    /// Disk space is short.
+    /// The request was rejected for lack of disk space.
     NoSpace,
 }
 
@@ -76,33 +79,35 @@ const CODES: [&str; 7] = [
 ];
 
 impl Code {
-    /// The value of the label.
+    /// Returns the value of the `code` label.
     pub fn name(self) -> &'static str {
         CODES[self as usize]
     }
 }
 
-/// The stages of a write on the node that leads, in order. Together they are the whole time from `submit` to answer.
+/// The stages of a write on the leader, in order. Together they cover the whole time from `submit` to the
+/// response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// From the gateway's hand-over until a worker's turn took it.
+    /// The time from the gateway's submission until a worker's turn picks up the write.
     Queue,
-    /// From there until the worker handed the batch that holds it to the disk.
+    /// The time from the start of that worker's turn until it passes the batch with the write to the disk.
     Propose,
-    /// From there until the batch was durable here.
+    /// The time from passing the batch to the disk until it is durable on this node.
     Durable,
-    /// From there until a quorum held it; zero when the followers were faster than our own disk.
+    /// The time from local durability until a quorum stores the write. It is zero if the followers were
+    /// faster than the local disk.
     Replicate,
-    /// Applying the batch it was committed with.
+    /// The time to apply the batch of entries with which the write was committed.
     Apply,
-    /// From applied until the gateway had the answer.
+    /// The time from applying the write until the gateway has the response.
     Answer,
 }
 
 const STAGES: [&str; 6] = ["queue", "propose", "durable", "replicate", "apply", "answer"];
 
 impl Stage {
-    /// In their order.
+    /// All stages, in the order in which a write passes them.
     pub const ALL: [Stage; 6] = [
         Stage::Queue,
         Stage::Propose,
@@ -112,26 +117,26 @@ impl Stage {
         Stage::Answer,
     ];
 
-    /// The value of the label.
+    /// Returns the value of the `stage` label.
     pub fn name(self) -> &'static str {
         STAGES[self as usize]
     }
 }
 
-/// Requests by door, kind and end.
+/// The request metrics, by API, operation and outcome.
 #[derive(Debug)]
 pub struct Requests {
     total: [[[Counter; 7]; 2]; 4],
     duration: [Histogram; 2],
-    /// Requests handed over and not yet answered.
+    /// The number of requests that were submitted and are not yet answered.
     pub inflight: Gauge,
-    /// Requests sent on to the node that leads their group.
+    /// The number of requests that were forwarded to the leader of their group.
     pub forwarded: Counter,
-    /// Requests sent again after a definite refusal.
+    /// The number of retries of requests.
     pub resent: Counter,
-    /// Answers that came after their request had been given up.
+    /// The number of responses that arrived after their request had been abandoned.
     pub late: Counter,
-    /// Requests that went into the slow log, at the index of `Op`.
+    /// The number of requests that were added to the slow log, indexed by `Op`.
     pub slow: [Counter; 2],
 }
 
@@ -139,14 +144,15 @@ impl Requests {
     /// Counts one finished request.
     pub fn finished(&self, api: Api, op: Op, code: Code, took: Duration) {
         self.total[api as usize][op as usize][code as usize].inc();
-        // The node's own wait for the first leaders, which would make it look slow after every start.
+        // Internal requests are not timed, because they wait for the first elections and would make the node
+        // look slow after every start.
         if api != Api::Internal {
             self.duration[op as usize].observe(took.as_secs_f64());
         }
     }
 }
 
-/// Where the time of a write goes.
+/// The histograms of the time that writes spend in each [`Stage`].
 #[derive(Debug)]
 pub struct Stages {
     seconds: [Histogram; 6],
@@ -159,105 +165,109 @@ impl Stages {
     }
 }
 
-/// Consensus, summed over the groups of this node.
+/// The Raft metrics, summed over the groups of this node.
 #[derive(Debug)]
 pub struct Raft {
-    /// Elections this node's replicas won.
+    /// The number of elections that this node's replicas won.
     pub elections_won: Counter,
-    /// The elections among those that the previous leader asked for.
+    /// The number of elections won through a leadership transfer.
     pub handovers: Counter,
-    /// Changes of leader seen.
+    /// The number of leader changes that this node's replicas saw.
     pub leader_changes: Counter,
-    /// Proposals handed to workers.
+    /// The number of proposals that were passed to workers.
     pub proposals: Counter,
-    /// Times a peer needed log that is cut.
+    /// The number of times that a follower needed a snapshot because the log was truncated.
     pub snapshots_wanted: Counter,
-    /// Snapshots that peers took.
+    /// The number of snapshots that peers accepted from this node.
     pub snapshots_sent: Counter,
-    /// Snapshots that peers did not take, or not wholly.
+    /// The number of snapshots that peers rejected or did not receive completely.
     pub snapshots_failed: Counter,
-    /// Snapshots that took the place of a range's state here.
+    /// The number of snapshots that replaced the state of a range on this node.
     pub snapshots_installed: Counter,
-    /// Signs that a replica forgot what it had promised.
+    /// The number of detected state losses, in which a replica lost a vote or entries that it had
+    /// acknowledged.
     pub lapses: Counter,
-    /// Entries applied.
+    /// The number of log entries that were applied.
     pub applied_entries: Counter,
-    /// Groups led here.
+    /// The number of groups that this node leads.
     pub groups_leader: Gauge,
-    /// Groups followed here.
+    /// The number of groups in which this node follows a known leader.
     pub groups_follower: Gauge,
-    /// Groups whose leader is not known here.
+    /// The number of groups whose replica on this node knows no leader.
     pub groups_leaderless: Gauge,
-    /// Groups that rest here.
+    /// The number of groups that are quiescent on this node.
     pub groups_resting: Gauge,
     /// How long each turn of a worker took.
     pub turn_duration: Histogram,
 }
 
-/// Why a range is split.
+/// The reason why a range is split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitWhy {
-    /// Somebody ordered it.
+    /// An operator requested the split.
     Order,
-    /// It has outgrown its size.
+    /// The range exceeded its size limit.
     Size,
-    /// It is used more than one range should be.
+    /// The range exceeded its load limit.
     Load,
 }
 
 const SPLIT_WHYS: [&str; 3] = ["order", "size", "load"];
 
-/// Ranges that this node splits.
+/// The metrics of the range splits that this node performs.
 #[derive(Debug)]
 pub struct Ranges {
-    /// Ranges made, at the index of the reason.
+    /// The number of ranges created by splits, indexed by `SplitWhy`.
     pub splits: [Counter; 3],
-    /// Hot ranges that no key divides, at the index of `Indivisible::place`.
+    /// The number of times that no key could divide the load of a hot range, indexed by `Indivisible::place`.
     pub indivisible: [Counter; Indivisible::NAMES.len()],
 }
 
-/// The store.
+/// The metrics of the log and the state file.
 #[derive(Debug)]
 pub struct Storage {
-    /// One durable write of the log.
+    /// The duration of each durable write of the log.
     pub commit_duration: Histogram,
-    /// Entries in one durable write.
+    /// The number of entries in each durable write of the log.
     pub commit_entries: Histogram,
-    /// Workers' batches folded into one durable write.
+    /// The number of worker batches that each durable write of the log combines.
     pub commit_batches: Histogram,
     /// Bytes written to the log.
     pub commit_bytes: Counter,
     /// Bytes of the log ring in use.
     pub ring_used_bytes: Gauge,
-    /// Bytes of the log ring.
+    /// The capacity of the log ring in bytes.
     pub ring_size_bytes: Gauge,
     /// Bytes in memtables, not yet checkpointed.
     pub memtable_bytes: Gauge,
-    /// Checkpoints made durable.
+    /// The number of checkpoints that became durable.
     pub checkpoints: Counter,
-    /// Bytes of the state file.
+    /// The length of the state file in bytes.
     pub file_bytes: Gauge,
     /// Bytes free on the disk.
     pub free_bytes: Gauge,
-    /// Bytes that are free inside the state file, and that no sweep has returned yet.
+    /// Bytes that are free inside the state file, and that no sweep has returned to the file system yet.
     pub reusable_bytes: Gauge,
     /// Bytes that must be free on the disk for the state to grow.
     pub needed_bytes: Gauge,
-    /// 0: enough space; 1 and 2: the state may not grow; 3: nothing can be written.
+    /// The level of disk space shortage. At 0 there is enough space, at 1 and 2 the state may not grow, and
+    /// at 3 nothing can be written.
     pub space_shortage: Gauge,
-    /// Passes of the scrubber over the store.
+    /// The number of complete passes of the scrubber over the store.
     pub scrub_passes: Counter,
     /// Bytes that the scrubber verified.
     pub scrub_bytes: Counter,
-    /// Damage that it found.
+    /// The number of corruptions that the scrubber found.
     pub scrub_errors: Counter,
-    /// When its last pass ended, in seconds since 1970; 0: none did.
+    /// The time at which the scrubber completed its last pass, in seconds since 1970, or 0 if it has
+    /// completed none.
     pub scrub_ended: Gauge,
-    /// What was refused for want of room, in the order of `REFUSALS`.
+    /// The number of proposals and appends that were rejected for lack of capacity, in the order of
+    /// `REFUSALS`.
     pub refusals: [Counter; 8],
 }
 
-/// Label values (what, why) of what was refused.
+/// The values of the labels `what` and `reason` of `flotilla_storage_refusals_total`.
 const REFUSALS: [(&str, &str); 8] = [
     ("proposal", "waiting"),
     ("proposal", "log"),
@@ -269,21 +279,21 @@ const REFUSALS: [(&str, &str); 8] = [
     ("append", "too_large"),
 ];
 
-/// Comparisons of replicas.
+/// The metrics of audits, which compare the state of a range's replicas.
 #[derive(Debug)]
 pub struct Audits {
-    /// By verdict, in the order of `VERDICTS`.
+    /// The number of completed audits by verdict, in the order of `VERDICTS`.
     ended: [Counter; 3],
-    /// Bytes of state summed up for audits that this node began.
+    /// Bytes of state that were checksummed for audits that this node started.
     pub bytes: Counter,
-    /// Replicas here that are barred.
+    /// The number of quarantined replicas on this node.
     pub barred: Gauge,
 }
 
 const VERDICTS: [&str; 3] = ["same", "differs", "unclear"];
 
 impl Audits {
-    /// A replica here heard how an audit ended.
+    /// Counts the verdict of an audit for a replica on this node.
     pub fn ended(&self, verdict: Verdict) {
         let at = match verdict {
             Verdict::Same => 0,
@@ -294,16 +304,16 @@ impl Audits {
     }
 }
 
-/// The node's wall clock beside those of the others.
+/// The metrics that compare this node's wall clock with those of the other nodes.
 #[derive(Debug)]
 pub struct WallClock {
-    /// By how many seconds it is ahead of the middle one.
+    /// The seconds by which this node's wall clock is ahead of the median.
     pub ahead: FloatGauge,
-    /// 1 while it is far from those of most others.
+    /// 1 while this node's wall clock is far from those of the majority, and 0 otherwise.
     pub wrong: Gauge,
 }
 
-/// One link to another node.
+/// The metrics of the link to one other node.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// 1 while the link is up.
@@ -318,26 +328,27 @@ pub struct Peer {
     pub sent_bytes: Counter,
     /// Bytes received.
     pub received_bytes: Counter,
-    /// Links that came up after the first.
+    /// The number of times that the link was established again after it was lost.
     pub reconnects: Counter,
-    /// Living links that were dialed anew.
+    /// The number of times that a working link was replaced with a new connection.
     pub renewals: Counter,
-    /// The most entries that it lacks of a range that is led here.
+    /// The largest number of entries that the peer lacks in any range that this node leads.
     pub lag: Gauge,
 }
 
-/// Certificates, and connections refused.
+/// The metrics of certificates and rejected connections.
 #[derive(Debug)]
 pub struct Tls {
-    /// When the node's own certificate ends, in seconds since 1970.
+    /// The expiry time of the node's own certificate, in seconds since 1970.
     pub node_expiry: Gauge,
-    /// When the first of the trusted CAs ends.
+    /// The earliest expiry time among the trusted CAs, in seconds since 1970.
     pub ca_expiry: Gauge,
-    /// Certificates read again and used.
+    /// The number of successful certificate reloads.
     pub reloads_ok: Counter,
-    /// Certificates that could not be read or used: the old ones stayed.
+    /// The number of failed certificate reloads, after which the old certificates stayed in use.
     pub reloads_failed: Counter,
-    /// Connections refused by this node, and by the other side, at the index of the reason.
+    /// The number of rejected connections, indexed by the side that rejected them (this node first) and then
+    /// by reason.
     refused: [[Counter; Refusal::ALL.len()]; 2],
 }
 
@@ -352,26 +363,26 @@ impl Tls {
     }
 }
 
-/// Gateways.
+/// The metrics of the client gateways.
 #[derive(Debug)]
 pub struct Clients {
-    /// Open connections by door.
+    /// The number of open client connections, indexed by `Api`.
     connections: [Gauge; 4],
 }
 
 impl Clients {
-    /// Open connections of this door.
+    /// Returns the gauge of open connections for `api`.
     pub fn connections(&self, api: Api) -> &Gauge {
         &self.connections[api as usize]
     }
 }
 
-/// Who this node is, for labels that never change.
+/// The identity of this node, for the labels of `flotilla_node_info`.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The cluster id.
+    /// The cluster ID.
     pub cluster: String,
-    /// The node id.
+    /// The node ID.
     pub node: u64,
 }
 
@@ -382,25 +393,25 @@ pub struct Metrics {
     peers: Mutex<BTreeMap<u64, Peer>>,
     peer_families: PeerFamilies,
     healthcheck: IntGaugeVec,
-    /// Requests.
+    /// The counts and durations of requests.
     pub requests: Requests,
-    /// The write path.
+    /// The durations of the stages of a write.
     pub stages: Stages,
-    /// Consensus.
+    /// The Raft metrics, summed over all groups.
     pub raft: Raft,
-    /// Ranges that this node splits.
+    /// The metrics of range splits.
     pub ranges: Ranges,
-    /// The store.
+    /// The metrics of the log and the state file.
     pub storage: Storage,
-    /// Comparisons of replicas.
+    /// The metrics of replica audits.
     pub audits: Audits,
-    /// The node's wall clock.
+    /// The metrics of the node's wall clock.
     pub clock: WallClock,
-    /// Gateways.
+    /// The metrics of client connections.
     pub clients: Clients,
-    /// Certificates, and connections refused.
+    /// The metrics of certificates and rejected connections.
     pub tls: Tls,
-    /// Lines of the log that nobody took in time.
+    /// The number of log lines that were dropped because standard error was not read in time.
     pub log_dropped: Counter,
     pub(crate) cluster: cluster::Cluster,
     pub(crate) own: cluster::Own,
@@ -408,7 +419,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers everything, every child at 0.
+    /// Creates and registers all metrics. Series with fixed labels start at 0.
     pub fn new(identity: &Identity) -> Metrics {
         let registry = Registry::new();
         let maker = Maker(&registry);
@@ -430,12 +441,12 @@ impl Metrics {
             runs: maker.runs(),
             log_dropped: maker.counter(
                 "flotilla_log_lines_dropped_total",
-                "Lines of the log dropped because nobody read standard error.",
+                "Number of log lines dropped because standard error was not read fast enough.",
             ),
             peer_families: maker.peer_families(),
             healthcheck: maker.gauges(
                 "flotilla_healthcheck",
-                "1 when the health check passed when it was last asked.",
+                "1 if the health check passed when it last ran.",
                 &["type", "name"],
             ),
             peers: Mutex::new(BTreeMap::new()),
@@ -443,7 +454,7 @@ impl Metrics {
         }
     }
 
-    /// The handles of one peer, made at first use.
+    /// Returns the metrics of the link to `node`, and creates them on first use.
     pub fn peer(&self, node: u64) -> Peer {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         peers
@@ -452,7 +463,8 @@ impl Metrics {
             .clone()
     }
 
-    /// The series of all other peers end: a node that has left would be down for ever.
+    /// Removes the series of the peers for which `is_kept` returns `false`. Otherwise a node that has left
+    /// would appear down forever.
     pub(crate) fn keep_peers(&self, is_kept: impl Fn(u64) -> bool) {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         peers
@@ -462,20 +474,20 @@ impl Metrics {
         peers.retain(|node, _| is_kept(*node));
     }
 
-    /// Records how a health check ended.
+    /// Records the result of a health check.
     pub fn health(&self, kind: &str, name: &str, passed: bool) {
         self.healthcheck
             .with_label_values(&[kind, name])
             .set(i64::from(passed));
     }
 
-    /// Nobody asks this health check any more.
+    /// Removes the series of a health check that will not run again.
     pub fn forget_health(&self, kind: &str, name: &str) {
-        // An error: it was never asked.
+        // An error only means that the check never ran.
         let _ = self.healthcheck.remove_label_values(&[kind, name]);
     }
 
-    /// Everything in the Prometheus text format.
+    /// Returns all metrics in the Prometheus text format.
     pub fn render(&self) -> Vec<u8> {
         let mut text = Vec::new();
         TextEncoder::new()
@@ -503,7 +515,8 @@ struct PeerFamilies {
 }
 
 impl PeerFamilies {
-    /// An error says that a series is not there, which is what is wanted.
+    /// Removes all series of the peer `node`. Errors are ignored, because they mean that a series is already
+    /// absent.
     fn forget(&self, node: u64) {
         let node = node.to_string();
         let peer = [node.as_str()];
@@ -536,7 +549,7 @@ impl PeerFamilies {
     }
 }
 
-/// Makes metrics and registers them.
+/// Creates metrics and adds them to a registry.
 struct Maker<'a>(&'a Registry);
 
 impl Maker<'_> {
@@ -582,19 +595,19 @@ impl Maker<'_> {
     fn info(&self, identity: &Identity) {
         let build = self.gauges(
             "flotilla_build_info",
-            "Always 1; the labels name the build.",
+            "Always 1. The label gives the version of the program.",
             &["version"],
         );
         build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
         let commit = self.gauges(
             "flotilla_commit_info",
-            "Always 1; the label names the commit that the program was built from.",
+            "Always 1. The label gives the commit that the program was built from.",
             &["commit"],
         );
         commit.with_label_values(&[crate::COMMIT]).set(1);
         let node = self.gauges(
             "flotilla_node_info",
-            "Always 1; the labels name the node.",
+            "Always 1. The labels give the IDs of the cluster and the node.",
             &["cluster_id", "node_id"],
         );
         node.with_label_values(&[&identity.cluster, &identity.node.to_string()])
@@ -604,35 +617,39 @@ impl Maker<'_> {
     fn requests(&self) -> Requests {
         let total = self.counters(
             "flotilla_requests_total",
-            "Finished requests to one group, by door, kind and end.",
+            "Number of completed requests, by API, operation and outcome. Each request addresses one Raft \
+             group.",
             &["api", "op", "code"],
         );
         let duration = self.histograms(
             "flotilla_request_duration_seconds",
-            "From hand-over by the gateway until its answer.",
+            "Time from a gateway's submission of a request until its response.",
             "op",
         );
         let slow = self.counters(
             "flotilla_slow_requests_total",
-            "Requests that took longer than log.slow. One that was sent on counts on both nodes.",
+            "Number of requests that took longer than log.slow. A forwarded request counts on both nodes.",
             &["op"],
         );
         Requests {
             slow: OPS.map(|op| slow.with_label_values(&[op])),
             total: APIS.map(|api| OPS.map(|op| CODES.map(|code| total.with_label_values(&[api, op, code])))),
             duration: OPS.map(|op| duration.with_label_values(&[op])),
-            inflight: self.gauge("flotilla_requests_inflight", "Requests not yet answered."),
+            inflight: self.gauge(
+                "flotilla_requests_inflight",
+                "Number of requests that are not yet answered.",
+            ),
             forwarded: self.counter(
                 "flotilla_requests_forwarded_total",
-                "Requests sent on to the node that leads their group.",
+                "Number of requests forwarded to the leader of their group.",
             ),
             resent: self.counter(
                 "flotilla_requests_resent_total",
-                "Requests sent again after a refusal that proposed nothing.",
+                "Number of retries of requests whose previous attempt had no effect.",
             ),
             late: self.counter(
                 "flotilla_requests_late_answers_total",
-                "Answers that came after their request had been given up.",
+                "Number of responses that arrived after their request had been abandoned.",
             ),
         }
     }
@@ -640,7 +657,8 @@ impl Maker<'_> {
     fn stages(&self) -> Stages {
         let seconds = self.histograms(
             "flotilla_write_stage_seconds",
-            "Where the time of a write goes on the node that leads; the stages add up to the whole. Of one write in 16.",
+            "Time that a write spends in each stage on the leader, sampled from one write in 16. The stages \
+             add up to the total time.",
             "stage",
         );
         Stages {
@@ -651,54 +669,64 @@ impl Maker<'_> {
     fn raft(&self) -> Raft {
         let groups = self.gauges(
             "flotilla_raft_groups",
-            "Groups with a replica on this node, by what that replica is.",
+            "Number of Raft groups with a replica on this node, by the role of that replica.",
             &["role"],
         );
         Raft {
             elections_won: self.counter(
                 "flotilla_raft_elections_won_total",
-                "Elections that replicas of this node won, including handovers.",
+                "Number of elections that replicas on this node won, including leadership transfers.",
             ),
             handovers: self.counter(
                 "flotilla_raft_handovers_total",
-                "Elections that replicas of this node won because the previous leader handed over, as in a drain or for balance.",
+                "Number of elections that replicas on this node won through a leadership transfer, as \
+                 during a drain or rebalancing.",
             ),
             leader_changes: self.counter(
                 "flotilla_raft_leader_changes_total",
-                "Changes of leader that replicas of this node saw.",
+                "Number of leader changes that replicas on this node saw.",
             ),
-            proposals: self.counter("flotilla_raft_proposals_total", "Proposals handed to workers."),
+            proposals: self.counter(
+                "flotilla_raft_proposals_total",
+                "Number of proposals passed to workers.",
+            ),
             snapshots_wanted: self.counter(
                 "flotilla_raft_snapshots_wanted_total",
-                "Times a peer needed log that is cut: it is sent a snapshot.",
+                "Number of times that a follower needed a snapshot because the log was truncated.",
             ),
             snapshots_sent: self.counter(
                 "flotilla_raft_snapshots_sent_total",
-                "Snapshots of ranges that other nodes took from this one.",
+                "Number of range snapshots that other nodes accepted from this node.",
             ),
             snapshots_failed: self.counter(
                 "flotilla_raft_snapshots_failed_total",
-                "Snapshots of ranges that other nodes did not take, or not wholly; they are sent again.",
+                "Number of range snapshots that other nodes rejected or did not receive completely. They \
+                 are sent again.",
             ),
             snapshots_installed: self.counter(
                 "flotilla_raft_snapshots_installed_total",
-                "Snapshots that took the place of a range's state on this node.",
+                "Number of snapshots that replaced the state of a range on this node.",
             ),
             lapses: self.counter(
                 "flotilla_raft_lapses_total",
-                "Signs that a replica forgot what it had promised; the log names it and its node.",
+                "Number of times that a replica was found to have lost state that it had acknowledged. The \
+                 log names the replica and its node.",
             ),
-            applied_entries: self.counter("flotilla_raft_applied_entries_total", "Entries applied."),
+            applied_entries: self.counter(
+                "flotilla_raft_applied_entries_total",
+                "Number of log entries applied.",
+            ),
             groups_leader: groups.with_label_values(&["leader"]),
             groups_follower: groups.with_label_values(&["follower"]),
             groups_leaderless: groups.with_label_values(&["leaderless"]),
             groups_resting: self.gauge(
                 "flotilla_raft_groups_resting",
-                "Groups with a replica on this node that have nothing to do, and say nothing.",
+                "Number of Raft groups on this node that are quiescent, meaning idle and sending no \
+                 messages.",
             ),
             turn_duration: self.histogram(
                 "flotilla_raft_turn_duration_seconds",
-                "One turn of a worker over all its groups that have work, without its disk.",
+                "Duration of one turn of a worker over all its groups that have work, excluding disk writes.",
                 turn_buckets(),
             ),
         }
@@ -707,12 +735,12 @@ impl Maker<'_> {
     fn ranges(&self) -> Ranges {
         let splits = self.counters(
             "flotilla_range_splits_total",
-            "Ranges that this node made by splitting others, by why.",
+            "Number of ranges that this node created by splitting, by reason.",
             &["why"],
         );
         let indivisible = self.counters(
             "flotilla_range_indivisible_total",
-            "Times a range that is used too much was not split, because no key divides its requests, by why.",
+            "Number of times that a hot range was not split because no key divides its load, by reason.",
             &["why"],
         );
         Ranges {
@@ -724,39 +752,39 @@ impl Maker<'_> {
     fn storage(&self) -> Storage {
         let refusals = self.counters(
             "flotilla_storage_refusals_total",
-            "Proposals refused to clients and appends not taken from leaders, for want of room, by reason.",
+            "Number of client proposals and leader appends rejected for lack of capacity, by reason.",
             &["what", "reason"],
         );
         Storage {
             commit_duration: self.histogram(
                 "flotilla_storage_commit_duration_seconds",
-                "One durable write of the log: the write and its fsync.",
+                "Duration of one durable write of the log, including its fsync.",
                 seconds_buckets(),
             ),
             commit_entries: self.histogram(
                 "flotilla_storage_commit_entries",
-                "Entries in one durable write of the log.",
+                "Number of entries in one durable write of the log.",
                 count_buckets(),
             ),
             commit_batches: self.histogram(
                 "flotilla_storage_commit_batches",
-                "Workers' batches folded into one durable write of the log.",
+                "Number of worker batches combined into one durable write of the log.",
                 count_buckets(),
             ),
             commit_bytes: self.counter(
                 "flotilla_storage_commit_bytes_total",
-                "Bytes written to the log, padding included.",
+                "Bytes written to the log, including padding.",
             ),
             ring_used_bytes: self.gauge(
                 "flotilla_storage_ring_used_bytes",
                 "Bytes of the log ring in use.",
             ),
-            ring_size_bytes: self.gauge("flotilla_storage_ring_size_bytes", "Size of the log ring."),
+            ring_size_bytes: self.gauge("flotilla_storage_ring_size_bytes", "Capacity of the log ring in bytes."),
             memtable_bytes: self.gauge(
                 "flotilla_storage_memtable_bytes",
-                "Applied bytes in memory that no checkpoint holds yet.",
+                "Bytes of applied data in memory that are not yet in a checkpoint.",
             ),
-            checkpoints: self.counter("flotilla_storage_checkpoints_total", "Checkpoints made durable."),
+            checkpoints: self.counter("flotilla_storage_checkpoints_total", "Number of checkpoints that became durable."),
             file_bytes: self.gauge(
                 "flotilla_storage_file_bytes",
                 "Length of the state file in bytes, including holes that take no disk space.",
@@ -768,27 +796,31 @@ impl Maker<'_> {
             ),
             needed_bytes: self.gauge(
                 "flotilla_storage_needed_bytes",
-                "Bytes that must be free on the disk for the state to grow: the next checkpoint and a reserve.",
+                "Bytes that must be free on the disk for the state to grow. They cover the next checkpoint \
+                 and a reserve.",
             ),
             space_shortage: self.gauge(
                 "flotilla_storage_space_shortage",
-                "0: enough disk space; 1: only what frees space is taken; 2: from leaders, too; 3: nothing is taken.",
+                "Level of disk space shortage. 0: enough space. 1: client writes that grow the state are \
+                 rejected. 2: such appends from leaders are dropped too. 3: all writes are rejected.",
             ),
             scrub_passes: self.counter(
                 "flotilla_storage_scrub_passes_total",
-                "Passes of the scrubber over the store.",
+                "Number of complete passes of the scrubber over the store.",
             ),
             scrub_bytes: self.counter(
                 "flotilla_storage_scrub_bytes_total",
-                "Bytes that the scrubber compared with their checksums.",
+                "Bytes that the scrubber verified against their checksums.",
             ),
             scrub_errors: self.counter(
                 "flotilla_storage_scrub_errors_total",
-                "Damage that the scrubber found: a header that was written again, or what ended the process. Alarm above 0.",
+                "Number of corruptions that the scrubber found. A corrupt header is rewritten, and other \
+                 corruption makes the process exit. Alert if above 0.",
             ),
             scrub_ended: self.gauge(
                 "flotilla_storage_scrub_last_pass_seconds",
-                "When the scrubber's last pass ended, in seconds since 1970; 0: none did since the start.",
+                "Time at which the scrubber completed its last pass, in seconds since 1970, or 0 if it has \
+                 completed none since the process started.",
             ),
             refusals: REFUSALS.map(|(what, reason)| refusals.with_label_values(&[what, reason])),
         }
@@ -797,20 +829,20 @@ impl Maker<'_> {
     fn audits(&self) -> Audits {
         let ended = self.counters(
             "flotilla_audits_total",
-            "Audits of ranges with a replica on this node, by what its state was beside the others'. Alarm above 0 for \
-             differs and unclear.",
+            "Number of audits of ranges with a replica on this node, by how that replica's state compared \
+             with the others. Alert if differs or unclear is above 0.",
             &["verdict"],
         );
         Audits {
             ended: VERDICTS.map(|verdict| ended.with_label_values(&[verdict])),
             bytes: self.counter(
                 "flotilla_audit_bytes_total",
-                "Bytes of state that audits begun by this node have compared.",
+                "Bytes of state compared by audits that this node started.",
             ),
             barred: self.gauge(
                 "flotilla_replicas_barred",
-                "Replicas on this node that do nothing any more, because their state differed from that of most others. \
-                 Alarm above 0.",
+                "Number of replicas on this node that are quarantined because their state differed from the \
+                 majority's. Alert if above 0.",
             ),
         }
     }
@@ -818,13 +850,15 @@ impl Maker<'_> {
     fn clock(&self) -> WallClock {
         let ahead = FloatGauge::new(
             "flotilla_clock_ahead_seconds",
-            "By how much the node's wall clock is ahead of the middle one of all linked nodes; below 0: behind.",
+            "Seconds by which this node's wall clock is ahead of the median of all linked nodes. Negative \
+             if it is behind.",
         );
         WallClock {
             ahead: self.made(ahead),
             wrong: self.gauge(
                 "flotilla_clock_wrong",
-                "1 while the node's wall clock is far from those of most others, and it lets them lead. Alarm above 0.",
+                "1 while this node's wall clock is far from the majority's, which makes the node give up \
+                 leadership. Alert if above 0.",
             ),
         }
     }
@@ -832,7 +866,7 @@ impl Maker<'_> {
     fn clients(&self) -> Clients {
         let connections = self.gauges(
             "flotilla_client_connections",
-            "Open connections by door.",
+            "Number of open client connections, by API.",
             &["api"],
         );
         Clients {
@@ -843,17 +877,17 @@ impl Maker<'_> {
     fn tls(&self) -> Tls {
         let expiry = self.gauges(
             "flotilla_tls_certificate_expiry_timestamp_seconds",
-            "When the certificate in use ends.",
+            "Expiry time of the certificate in use, in seconds since 1970.",
             &["certificate"],
         );
         let reloads = self.counters(
             "flotilla_tls_reloads_total",
-            "Certificates read again on SIGHUP, by whether they could be used.",
+            "Number of certificate reloads on SIGHUP, by result.",
             &["result"],
         );
         let refused = self.counters(
             "flotilla_connections_refused_total",
-            "QUIC connections refused, by who refused and why.",
+            "Number of rejected QUIC connections, by the side that rejected them and the reason.",
             &["by", "reason"],
         );
         let by = |side: &str| Refusal::ALL.map(|reason| refused.with_label_values(&[side, reason.name()]));
@@ -870,56 +904,63 @@ impl Maker<'_> {
         let peer = &["peer"];
         let rtt = Opts::new(
             "flotilla_peer_rtt_seconds",
-            "Smoothed round trip time of the link.",
+            "Smoothed round-trip time of the link to the peer.",
         );
         PeerFamilies {
-            connected: self.gauges("flotilla_peer_connected", "1 while the link is up.", peer),
+            connected: self.gauges(
+                "flotilla_peer_connected",
+                "1 while the link to the peer is up.",
+                peer,
+            ),
             rtt: self.made(prometheus::GaugeVec::new(rtt, peer)),
             queue_bytes: self.gauges(
                 "flotilla_peer_send_queue_bytes",
-                "Bytes waiting to be sent on the link.",
+                "Bytes waiting to be sent to the peer.",
                 peer,
             ),
             dropped: self.counters(
                 "flotilla_peer_frames_dropped_total",
-                "Frames dropped because the queue was full or the link down.",
+                "Number of frames for the peer that were dropped because the queue was full or the link was \
+                 down.",
                 peer,
             ),
             bytes: self.counters(
                 "flotilla_peer_bytes_total",
-                "UDP bytes of the link.",
+                "UDP bytes sent to and received from the peer.",
                 &["peer", "direction"],
             ),
             reconnects: self.counters(
                 "flotilla_peer_reconnects_total",
-                "Links that came up after the first, renewals not counted.",
+                "Number of times that the link to the peer was established again, excluding renewals.",
                 peer,
             ),
             renewals: self.counters(
                 "flotilla_peer_renewals_total",
-                "Living links that were dialed anew, for new certificates or for their age.",
+                "Number of times that a working link to the peer was replaced because of its age or new \
+                 certificates.",
                 peer,
             ),
             lag: self.gauges(
                 "flotilla_peer_lag_entries",
-                "The most committed entries that the peer lacks of a range that is led here and written to. Looked at every 5 s.",
+                "Largest number of committed entries that the peer lacks in any range that this node leads \
+                 and that receives writes. Sampled every 5 s.",
                 peer,
             ),
         }
     }
 }
 
-/// 50 us doubling to 26 s.
+/// Returns histogram buckets that double from 50 µs to 26 s.
 fn seconds_buckets() -> Vec<f64> {
     prometheus::exponential_buckets(50e-6, 2.0, 20).expect("a positive start, a factor above 1, some buckets")
 }
 
-/// 2 us doubling to 0.26 s.
+/// Returns histogram buckets that double from 2 µs to 0.26 s.
 fn turn_buckets() -> Vec<f64> {
     prometheus::exponential_buckets(2e-6, 2.0, 18).expect("a positive start, a factor above 1, some buckets")
 }
 
-/// 1 doubling to 4096.
+/// Returns histogram buckets that double from 1 to 4096.
 fn count_buckets() -> Vec<f64> {
     prometheus::exponential_buckets(1.0, 2.0, 13).expect("a positive start, a factor above 1, some buckets")
 }

@@ -1,6 +1,8 @@
-//! Where the time of a write went on the node that leads. A worker notes when its turns begin, which writes each batch holds, when
-//! that is durable, and when groups apply; whoever has the answer may ask afterwards. So it need not be known beforehand which write
-//! will be slow. Changes nothing.
+//! Measures how long a write spends in each stage on the leader.
+//!
+//! A worker records when its turns begin, which writes each batch holds, when the batch is durable, and when
+//! groups apply entries. The stages of a write are reconstructed after it completes, so there is no need to
+//! know in advance which write will be slow. Tracing does not affect the write.
 //!
 //! The payload is not copied between `submit` and `apply`, so its address in memory identifies the write.
 
@@ -12,17 +14,20 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// So many are remembered: a second or so at full speed, and far longer where writes are slow.
+/// The number of batches that the trace keeps. With `WRITES`, it covers about a second at full speed, and far
+/// longer when writes are slow.
 const BATCHES: usize = 1 << 13;
 const WRITES: usize = 1 << 17;
-/// Answers leave in the turn that applies them.
+/// The number of apply records that the trace keeps. Few are needed, because a write is answered in the turn
+/// that applies it.
 const APPLIES: usize = 1 << 10;
-/// A write is looked for among so many: when a stall ends, all of them are.
+/// The maximum number of traced writes that one lookup scans. The limit matters after a stall, when every
+/// waiting write is looked up.
 const SEARCHED: usize = 1 << 12;
-/// The stages of one write in so many go into the metrics.
+/// The sampling interval. The stages of one in this many writes go into the metrics.
 const SAMPLED: u32 = 16;
 
-/// What one worker did lately.
+/// The timestamps of one worker's recent turns, batches and applied entries.
 #[derive(Default)]
 pub struct WriteTrace {
     past: Mutex<Past>,
@@ -31,21 +36,22 @@ pub struct WriteTrace {
 
 #[derive(Default)]
 struct Past {
-    /// When the last turn began.
+    /// The time at which the worker's latest turn began.
     turn: Option<Instant>,
     batches: VecDeque<Batch>,
-    /// Addresses of the batches' payloads, in their order, and how many came before these.
+    /// The memory addresses of the payloads in `batches`, in order. `forgotten` counts the earlier ones that
+    /// were dropped.
     writes: VecDeque<usize>,
     forgotten: usize,
-    /// When the last batch that is forgotten was handed over.
+    /// The time at which the newest batch that was dropped from the trace went to the disk.
     horizon: Option<Instant>,
-    /// A group applied entries from then to then.
+    /// The group, start time and end time of each recent application of entries.
     applies: VecDeque<(GroupId, Instant, Instant)>,
 }
 
 struct Batch {
     id: BatchId,
-    /// How many writes came before its own.
+    /// The number of writes that were traced before the first write of this batch.
     first: usize,
     taken: Instant,
     handed: Instant,
@@ -53,12 +59,12 @@ struct Batch {
 }
 
 impl WriteTrace {
-    /// The worker begins a turn.
+    /// Records that the worker begins a turn.
     pub fn turn(&self) {
         self.past().turn = Some(Instant::now());
     }
 
-    /// The worker hands this batch to the disk.
+    /// Records that the worker passes batch `id`, which holds `writes`, to the disk.
     pub fn handed(&self, id: BatchId, writes: &[GroupWrite]) {
         let (mut past, handed) = (self.past(), Instant::now());
         let batch = Batch {
@@ -79,7 +85,7 @@ impl WriteTrace {
         }
     }
 
-    /// This batch is durable here.
+    /// Records that batch `id` is durable on this node.
     pub fn durable(&self, id: BatchId) {
         let mut past = self.past();
         if let Ok(at) = past.batches.binary_search_by_key(&id.0, |batch| batch.id.0) {
@@ -87,7 +93,7 @@ impl WriteTrace {
         }
     }
 
-    /// The group has applied entries since then.
+    /// Records that `group` applied entries from `since` until now.
     pub fn applied(&self, group: GroupId, since: Instant) {
         let mut past = self.past();
         if past.applies.len() == APPLIES {
@@ -96,14 +102,15 @@ impl WriteTrace {
         past.applies.push_back((group, since, Instant::now()));
     }
 
-    /// Whether the stages of a write that is answered now should go into the metrics.
+    /// Counts an answered write, and returns `true` if its stages should go into the metrics.
     pub fn is_sampled(&self) -> bool {
         let answered = self.answered.fetch_add(1, Ordering::Relaxed);
         answered.is_multiple_of(SAMPLED)
     }
 
-    /// The stages of a write that came to the worker then and ends now, up to the one that it is in; they add up to the whole. None at
-    /// all: that is not known.
+    /// Returns the stages of a write that reached the worker at `came` and completes now, up to the stage
+    /// that it is in. They add up to the total time. Returns an empty list if the trace cannot determine
+    /// them.
     pub fn stages(
         &self,
         (group, payload): (GroupId, &Bytes),
@@ -148,7 +155,9 @@ impl WriteTrace {
 }
 
 impl Past {
-    /// An earlier write may have had the same address, but none since this one came. The error: how many were handed over since.
+    /// Returns the batch that holds the payload at `address`. Only batches since `came` are searched, because
+    /// an earlier write may have had the same address. The error is the number of writes that went to the
+    /// disk since `came`.
     fn batch_of(&self, address: usize, came: Instant) -> Result<&Batch, usize> {
         let since = self.batches.partition_point(|batch| batch.handed < came);
         let first = self.batches.get(since).ok_or(0_usize)?.first;

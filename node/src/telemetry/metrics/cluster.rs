@@ -1,4 +1,4 @@
-//! Metrics of the cluster as this node sees it, and of how the node itself does in it.
+//! Metrics of the cluster as this node sees it, and of this node's role in it.
 
 use super::{FloatGauge, Gauge, Maker};
 use crate::meta::NodeState;
@@ -24,7 +24,8 @@ const FAULTS: [(Fault, &str); 5] = [
 ];
 const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
 
-/// The whole cluster. Every node tells what it sees, so that it is told when no leader is left.
+/// The metrics of the whole cluster. Every node exports its own view, so that they remain available when no
+/// leader is left.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) healthy: Gauge,
@@ -40,7 +41,7 @@ pub(crate) struct Cluster {
     pub(crate) operations: [(&'static str, Gauge); OPERATIONS.len()],
 }
 
-/// This node.
+/// The metrics of this node's state, load and resource limits.
 #[derive(Debug)]
 pub(crate) struct Own {
     pub(crate) needing: Gauge,
@@ -48,9 +49,9 @@ pub(crate) struct Own {
     pub(crate) state: [(NodeState, Gauge); STATES.len()],
     pub(crate) unfit: [(Fault, Gauge); FAULTS.len()],
     pub(crate) led_bytes: Gauge,
-    /// The hottest ranges that it leads: id, and requests per second.
+    /// The ID and the requests per second of the busiest ranges that this node leads.
     pub(crate) hot_ranges: [(Gauge, FloatGauge); RANKS.len()],
-    /// Of the hottest key, tag and client.
+    /// The requests per second of the busiest key, hash tag and client.
     pub(crate) hottest: [FloatGauge; 3],
     pub(crate) disk_bytes: Gauge,
     pub(crate) memtable_limit: Gauge,
@@ -60,7 +61,7 @@ pub(crate) struct Own {
 }
 
 impl Own {
-    /// This option is not at its default.
+    /// Exports an option that was set explicitly as a series of `flotilla_option_info`.
     pub(crate) fn option(&self, name: &str, value: &str) {
         self.options.with_label_values(&[name, value]).set(1);
     }
@@ -76,12 +77,12 @@ impl Maker<'_> {
         );
         let nodes = self.gauges(
             "flotilla_nodes",
-            "Nodes of the cluster, by whether this one reaches them.",
+            "Number of nodes in the cluster, by whether this node can reach them.",
             &["state"],
         );
         let operations = self.gauges(
             "flotilla_operations_running",
-            "Operations under way in the cluster, as the meta group told last.",
+            "Number of running operations in the cluster, as last reported by the meta group.",
             &["kind"],
         );
         let zones = self.gauges(
@@ -98,7 +99,7 @@ impl Maker<'_> {
             zones_needed: zones.with_label_values(&["needed"]),
             ranges: self.gauge(
                 "flotilla_ranges",
-                "Ranges of the cluster, as far as this node knows.",
+                "Number of ranges in the cluster that this node knows.",
             ),
             unhealthy: TROUBLES.map(|state| unhealthy.with_label_values(&[state])),
             nodes_live: nodes.with_label_values(&["live"]),
@@ -113,7 +114,8 @@ impl Maker<'_> {
             ),
             map_version: self.gauge(
                 "flotilla_meta_map_version",
-                "Grows with every change in the map of ranges, as the meta group told last.",
+                "Version of the range map, as last reported by the meta group. It increases with every \
+                 change.",
             ),
             operations: OPERATIONS.map(|kind| (kind, operations.with_label_values(&[kind]))),
         }
@@ -122,27 +124,29 @@ impl Maker<'_> {
     pub(super) fn own(&self) -> Own {
         let state = self.gauges(
             "flotilla_node_state",
-            "1 for what is to become of this node.",
+            "1 for the current membership state of this node.",
             &["state"],
         );
         let unfit = self.gauges(
             "flotilla_node_unfit",
-            "1 for each reason for which this node lets others lead.",
+            "1 for each fault that currently makes this node give up leadership.",
             &["reason"],
         );
         let hottest = self.float_gauges(
             "flotilla_hottest_requests_per_second",
-            "Commands of the hottest key, tag and client at this node's gateways, from samples. `flotilla top` names them.",
+            "Commands per second of the busiest key, hash tag and client at this node's gateways, estimated \
+             from samples. `flotilla top` names them.",
             "what",
         );
         Own {
             needing: self.gauge(
                 "flotilla_ranges_needing_node",
-                "Ranges, the meta group among them, that would lose their majority if this node stopped now.",
+                "Number of ranges, including the meta group, that would lose their majority if this node \
+                 stopped now.",
             ),
             safe_to_stop: self.gauge(
                 "flotilla_node_safe_to_stop",
-                "1 if every range serves, and would still serve if this node stopped now.",
+                "1 if every range is available and would remain available if this node stopped now.",
             ),
             state: STATES.map(|it| (it, state.with_label_values(&[&it.to_string()]))),
             unfit: FAULTS.map(|(fault, reason)| (fault, unfit.with_label_values(&[reason]))),
@@ -154,23 +158,26 @@ impl Maker<'_> {
             hottest: ["key", "tag", "client"].map(|what| hottest.with_label_values(&[what])),
             disk_bytes: self.gauge(
                 "flotilla_storage_disk_bytes",
-                "Used and available bytes of the state file's file system, as `df` counts them; 0: not known.",
+                "Size of the file system that holds the state file (used plus available bytes, as `df` \
+                 counts them), or 0 if unknown.",
             ),
             memtable_limit: self.gauge(
                 "flotilla_storage_memtable_limit_bytes",
-                "Bytes in memtables at which a checkpoint begins. Writes are delayed at twice, and rejected at three times as many.",
+                "Bytes in memtables at which a checkpoint begins. Writes are delayed at twice this size, \
+                 and rejected at three times this size.",
             ),
             memory_limit: self.gauge(
                 "flotilla_memory_limit_bytes",
-                "Memory that the process may have: its control group's, or else the machine's.",
+                "Memory available to the process in bytes, which is the lower of its control group's limit \
+                 and the machine's memory.",
             ),
             memory_needed: self.gauge(
                 "flotilla_memory_needed_bytes",
-                "Memory that the node needs by its options under full load, about.",
+                "Estimated bytes of memory that the node needs under full load with its current options.",
             ),
             options: self.gauges(
                 "flotilla_option_info",
-                "Always 1; the labels name an option that was set, and its value unless that is secret.",
+                "Always 1. The labels give an option that was set, and its value unless that is secret.",
                 &["name", "value"],
             ),
         }
@@ -179,12 +186,12 @@ impl Maker<'_> {
     fn hot_ranges(&self) -> [(Gauge, FloatGauge); RANKS.len()] {
         let ids = self.gauges(
             "flotilla_hot_range_id",
-            "The ranges led here that are used most; 0: none.",
+            "IDs of the busiest ranges that this node leads, by rank, or 0 if no range has that rank.",
             &["rank"],
         );
         let requests = self.float_gauges(
             "flotilla_hot_range_requests_per_second",
-            "Reads and writes of the ranges led here that are used most.",
+            "Reads and writes per second of the busiest ranges that this node leads, by rank.",
             "rank",
         );
         RANKS.map(|rank| {

@@ -1,4 +1,4 @@
-//! docs/reference/metrics.md, written from what a node exports.
+//! Generates docs/reference/metrics.md from the metrics that a node exports.
 
 use super::{Identity, Metrics};
 use std::collections::BTreeSet;
@@ -7,18 +7,22 @@ use std::fmt::Write as _;
 const HEAD: &str = "\
 # Metrics
 
-<!-- Generated from node/src/metrics.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla metrics`. -->
+<!-- Generated from node/src/telemetry/metrics.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla metrics`. -->
 
-Every node exports these at `http://NODE:PORT/metrics` (`listen.http`), besides Prometheus' own `process_*`. None has a label for a
-range: a node with 10,000 ranges exports as many series as one with ten. Totals count from the start of the process. Histograms have
-the usual `_bucket`, `_sum` and `_count`. What to do about them: [operations.md](operations.md); boards and alerts:
-[dashboards](../dashboards/README.md).
+Every node exports these metrics at `http://NODE:PORT/metrics` (option `listen.http`), in addition to the
+standard `process_*` metrics of Prometheus. No metric has a label per range, so a node with 10,000 ranges
+exports as many series as a node with ten. Counters start at 0 when the process starts. Histograms have the
+usual `_bucket`, `_sum` and `_count` series.
+
+[Monitoring](../operating/monitoring.md) explains which metrics to watch, and the
+[runbooks](../operating/runbooks.md) say how to respond to alerts. The repository also includes
+[dashboards and alert rules](../../dashboards/README.md).
 
 | metric | type | labels | meaning |
 |---|---|---|---|
 ";
 
-/// The names of the labels of a series, without that of buckets.
+/// Returns the label names of a series, without the bucket label `le`.
 fn labels(series: &str) -> BTreeSet<&str> {
     let inside = series.split_once('{').and_then(|(_, rest)| rest.rsplit_once('}'));
     let pairs = inside.map_or("", |(pairs, _)| pairs).split("\",");

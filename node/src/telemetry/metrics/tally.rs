@@ -1,20 +1,22 @@
-//! What the counters and histograms of requests said at some moment: two of them tell what happened in between.
+//! Snapshots of the request counters and histograms. The difference of two snapshots describes the interval
+//! between them.
 
 use super::{Api, CODES, Metrics};
 use prometheus::Histogram;
 use prometheus::core::Metric;
 
-/// Totals since the start, or between two moments.
+/// Request counts and latencies, either since the process started or between two snapshots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
-    /// Requests of clients, by how they ended.
+    /// The number of client requests, indexed by outcome `Code`.
     ends: [u64; CODES.len()],
     pub(crate) reads: Times,
     pub(crate) writes: Times,
     pub(crate) log_writes: Times,
 }
 
-/// How many took no longer than so many seconds, for rising times.
+/// The buckets of a latency histogram in ascending order, each as an upper bound in seconds and a cumulative
+/// count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Times(Vec<(f64, u64)>);
 
@@ -49,7 +51,7 @@ impl Tally {
         self.ends.iter().sum()
     }
 
-    /// Those that were not answered, by the label `code`.
+    /// Returns the number of failed requests for each value of the `code` label that occurred.
     pub(crate) fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let ends = CODES.into_iter().zip(self.ends);
         ends.filter(|(code, count)| *code != "ok" && *count > 0)
@@ -81,7 +83,8 @@ impl Times {
         )
     }
 
-    /// As Prometheus estimates it. None: there were none.
+    /// Estimates the 99th percentile in seconds, as Prometheus does. Returns `None` if the histogram is
+    /// empty.
     pub(crate) fn p99(&self) -> Option<f64> {
         let rank = self.0.last()?.1 as f64 * 0.99;
         let at = self

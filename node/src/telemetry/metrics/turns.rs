@@ -1,4 +1,4 @@
-//! What workers count, kept after each turn by the thread that took it, until a scrape asks for the sums.
+//! Stores each worker's counters after every turn, and sums them when the metrics are scraped.
 
 use super::{Raft, raise};
 use crate::view::View;
@@ -14,7 +14,7 @@ use std::time::Instant;
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::metrics::turns";
 
-/// Hears of every turn. Who leads what goes to the view.
+/// The observer of all worker turns. It records their counters and passes changes of leadership to the view.
 pub(crate) struct Turns {
     view: View,
     totals: Vec<Totals>,
@@ -22,7 +22,7 @@ pub(crate) struct Turns {
     pub(crate) space_rejections: Arc<SpaceRejections>,
 }
 
-/// One worker's counters, as far as metrics want them.
+/// The counters of one worker that are exported as metrics.
 #[derive(Default)]
 struct Totals {
     elected: AtomicU64,
@@ -89,7 +89,7 @@ impl Turns {
         }
     }
 
-    /// Writes the sums to the metrics.
+    /// Sums the counters of all workers and writes them to the metrics.
     pub(crate) fn export(&self, raft: &Raft) {
         let sum = |of: fn(&Totals) -> &AtomicU64| {
             let each = self
@@ -114,7 +114,7 @@ impl Turns {
 
     fn note_failed_snapshot(&self, group: GroupId, peer: ReplicaId, why: &str) {
         if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
-            tracing::warn!(target: LOG_TARGET, %group, %peer, why, "a snapshot did not get to its replica; another one will be sent");
+            tracing::warn!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot to a replica; another one will be sent");
         } else if let Some(waiting) = self.space_rejections.record(group, peer, Instant::now()) {
             let range = self.view.of(group);
             let to_node = range.and_then(|range| range.replicas.get(&peer).map(|node| node.0));
@@ -125,7 +125,8 @@ impl Turns {
         }
     }
 
-    /// Proposals and appends that were refused because the log or the memtables were full.
+    /// Returns the number of proposals and appends that were rejected because the log or the memtables were
+    /// full.
     pub(crate) fn refused_as_full(&self) -> u64 {
         let of_one = |totals: &Totals| {
             let refusals = *totals.refusals.lock().unwrap_or_else(PoisonError::into_inner);
@@ -134,7 +135,8 @@ impl Turns {
         self.totals.iter().map(of_one).sum()
     }
 
-    /// What was refused for want of room, by all workers, in the order of the metrics' labels.
+    /// Returns the number of proposals and appends that all workers rejected for lack of capacity, in the
+    /// order of `REFUSALS`.
     pub(crate) fn refusals(&self) -> [u64; 8] {
         let mut sums = [0; 8];
         for totals in &self.totals {
@@ -184,7 +186,7 @@ impl Observer for Turns {
 fn warn_of_lapses(turn: &Turn) {
     for (group, node, lapse) in &turn.lapses {
         let node = node.map_or(0, |node| node.0);
-        tracing::error!(target: LOG_TARGET, %group, node, "{lapse}: some disk of this range's nodes went back to an older state");
+        tracing::error!(target: LOG_TARGET, %group, node, "{lapse}; the disk of one of this range's nodes was rolled back");
     }
 }
 
