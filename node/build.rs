@@ -1,4 +1,5 @@
-//! Tells the program which commit it is built from: `FLOTILLA_COMMIT` of the build, or else what git says.
+//! Embeds the source commit in the binary. Uses `FLOTILLA_COMMIT` if it is set at build time, and otherwise
+//! asks Git.
 
 use std::process::Command;
 
@@ -9,12 +10,13 @@ fn main() {
     println!("cargo::rustc-env=BUILT_FROM={commit}");
 }
 
-/// Not in a debug build, which would be made again after every commit.
+/// Returns the short hash of the checked-out commit. Returns `None` in a debug build, which would otherwise
+/// be rebuilt after every commit.
 fn checked_out() -> Option<String> {
     if std::env::var("PROFILE").ok()? != "release" {
         return None;
     }
-    git(&["ls-files", "--error-unmatch", "build.rs"])?; // or it is a copy in somebody else's repository
+    git(&["ls-files", "--error-unmatch", "build.rs"])?; // fails for a copy inside another repository
     let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     println!("cargo::rerun-if-changed={moves}");
     git(&["rev-parse", "--short=7", "HEAD"])

@@ -1,9 +1,11 @@
-//! How the process ends: the exit codes (documented, stable) and the one error type that reaches `main`. Not responsible for
-//! deciding when to end: whoever fails returns a `Failure`.
+//! Defines the process's exit codes, which are documented and stable, and [`Failure`], the only error type
+//! that reaches `main`.
 //!
-//! A node ends in this way, with one line of text, when something that it needs from its surroundings is wrong: its disk, its
-//! ports, its configuration. Other errors are not for here. A bug asserts, and aborts the process. A request that cannot be
-//! served is answered with a refusal. Bytes from outside that do not decode close their connection.
+//! A node exits with a `Failure` and a short message if something in its environment is wrong, such as its
+//! disk, ports or configuration. The code that detects the problem returns the `Failure`.
+//!
+//! Other errors are handled elsewhere. A bug fails an assertion, which aborts the process. A request that
+//! cannot be served gets an error response. Malformed input from the network closes its connection.
 
 pub(crate) mod directory;
 
@@ -11,26 +13,26 @@ use crate::placement::orders::{self, AdminError};
 use std::fmt;
 use std::io::{self, ErrorKind};
 
-/// Why the process ends with something other than success. The numbers are part of the interface: scripts and
-/// supervisors branch on them (a supervisor must not restart on 70 to 75).
+/// An exit code other than success. The numbers are a stable interface, because scripts and supervisors
+/// depend on them. A supervisor must not restart a node that exits with 70 to 75.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Code {
     /// The operation failed.
     Failed = 1,
-    /// The command line makes no sense (clap's own code).
+    /// The command line is invalid. Clap uses the same code.
     Usage = 2,
     /// The key, range or node does not exist.
     NotFound = 3,
-    /// A precondition did not hold (compare-and-set, a stale generation).
+    /// A precondition failed, such as a compare-and-set or a generation check.
     Conflict = 4,
-    /// The cluster answers but is not healthy.
+    /// The cluster is reachable but not healthy.
     NotHealthy = 5,
-    /// No endpoint could be reached, or it refused our certificate.
+    /// No endpoint was reachable, or the endpoint rejected the client's certificate.
     CannotConnect = 6,
-    /// The time ran out; the operation may still take effect.
+    /// The operation timed out, and may still take effect.
     TimedOut = 7,
-    /// A write or fsync failed: the outcome of what was being written is unknown.
+    /// A disk write or fsync failed, so it is unknown whether the data was written.
     WriteFailed = 70,
     /// Stored data does not match its checksum.
     Corruption = 71,
@@ -38,16 +40,16 @@ pub enum Code {
     Identity = 72,
     /// The data directory was written by a newer version.
     NewerFormat = 73,
-    /// A port to listen on is taken or not allowed.
+    /// A listening port is in use or cannot be bound.
     Port = 74,
-    /// The configuration is not usable.
+    /// The configuration is invalid.
     Configuration = 75,
-    /// Ended by Ctrl-C.
+    /// The process was interrupted by Ctrl-C.
     Interrupted = 130,
 }
 
 impl Code {
-    /// The word used for this code in JSON errors.
+    /// Returns the name of this exit code in JSON errors.
     pub fn name(self) -> &'static str {
         match self {
             Code::Failed => "failed",
@@ -67,8 +69,8 @@ impl Code {
         }
     }
 
-    /// For a file or directory of the node that cannot be used. Whose it is and where it lies is for the operator to mend, and says
-    /// nothing of the disk.
+    /// Returns the exit code for an error in accessing one of the node's files or directories. Wrong
+    /// permissions or paths are configuration errors, because they do not indicate a failing disk.
     pub fn of_unusable(error: &io::Error) -> Code {
         match error.kind() {
             ErrorKind::PermissionDenied
@@ -79,25 +81,25 @@ impl Code {
         }
     }
 
-    /// Whether running the same command again may help without anybody changing anything.
+    /// Returns `true` if retrying the same command may succeed without any intervention.
     pub fn is_retryable(self) -> bool {
         matches!(self, Code::NotHealthy | Code::CannotConnect | Code::TimedOut)
     }
 }
 
-/// An error that ends the process: what happened, and what the user can do about it.
+/// An error that exits the process, with an exit code, a message and optional advice for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The exit code.
     pub code: Code,
-    /// What happened, in one sentence without a full stop.
+    /// A description of the failure, as one sentence without a full stop.
     pub message: String,
-    /// What to do about it; None when there is nothing useful to say.
+    /// Advice on how to fix the problem, if there is any.
     pub hint: Option<String>,
 }
 
 impl Failure {
-    /// A failure without a hint.
+    /// Creates a failure without a hint.
     pub fn new(code: Code, message: impl Into<String>) -> Failure {
         Failure {
             code,
@@ -106,13 +108,13 @@ impl Failure {
         }
     }
 
-    /// The same failure with advice.
+    /// Returns this failure with `hint` as its advice.
     pub fn hint(mut self, hint: impl Into<String>) -> Failure {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The exit code for the operating system.
+    /// Returns the exit code to return from `main`.
     pub fn exit_code(&self) -> std::process::ExitCode {
         std::process::ExitCode::from(self.code as u8)
     }

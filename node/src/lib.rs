@@ -1,5 +1,40 @@
-//! The product: state machines, routing, gateways, CLI, metrics around multiraft. The binary is `main.rs`.
-//! `kv` is pure: no tokio, redb, clock or rng. `service` is the seam between gateways and the cluster.
+//! The Flotilla server and command line: a replicated, range-sharded key-value store built on `multiraft`.
+//!
+//! The key space is divided into ranges, each of which is a Raft group. One more group, the meta group,
+//! stores the list of nodes, the ranges and the placement decisions. This crate connects the Raft workers,
+//! the store and the QUIC transport into a running node. The `flotilla` binary only calls [`cli::main`].
+//!
+//! # The path of a request
+//!
+//! - [`gateway`] accepts Redis, native and HTTP connections.
+//! - [`requests`] routes each request to the leader of its range, forwarding and retrying as needed.
+//! - [`view`] holds this node's knowledge of every range: its bounds, members and leader.
+//! - [`apply`] is the state machine to which the workers apply committed entries.
+//! - [`range_ops`] defines the log entries for splits, merges and audits.
+//! - [`range_clock`] is the clock by which the keys of a range expire.
+//! - `rejection` converts a range's refusal into the error that a native client receives.
+//!
+//! # Background work
+//!
+//! - `cluster` handles membership: creating and joining a cluster, admitting nodes, and heartbeats.
+//! - [`ranges`] maintains the ranges that this node leads: it adds replicas, splits, merges and audits.
+//! - `scheduler` places replicas and leaders while this node leads the meta group.
+//! - [`meta_client`] sends requests to the meta group.
+//!
+//! # Operation
+//!
+//! - [`cli`] implements the commands, and [`exit`] defines their exit codes.
+//! - [`options`] parses the configuration, and [`tls`] creates and loads certificates.
+//! - [`start`] builds a node from all of these parts, and shuts it down.
+//! - `admin` answers operators' queries and admin requests.
+//! - [`telemetry`] provides metrics, health checks and logging.
+//!
+//! # Re-exported crates
+//!
+//! - [`kv`] is the key-value state machine. It uses no I/O, clock or random numbers.
+//! - [`meta`] is the state machine of the meta group.
+//! - [`placement`] plans the moves of replicas and leaders.
+//! - [`service`] is the interface between the gateways and the cluster.
 
 mod admin;
 pub mod apply;
@@ -28,5 +63,5 @@ pub use flotilla_meta as meta;
 pub use flotilla_placement as placement;
 pub use flotilla_service as service;
 
-/// What the program was built from (`build.rs`).
+/// The Git commit that this binary was built from, or `unknown`. Set by `build.rs`.
 const COMMIT: &str = env!("BUILT_FROM");

@@ -1,8 +1,8 @@
-//! The binary: everything is in the library.
+//! The entry point of the `flotilla` binary. All logic is in the library.
 
 use std::process::ExitCode;
 
-/// A third of the CPU per put at 1,000 clients went into the system's allocator.
+/// Uses mimalloc, because the system allocator took a third of the CPU time per put with 1,000 clients.
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

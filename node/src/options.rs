@@ -1,5 +1,11 @@
-//! What a node can be told: one table of options (`table`), layered defaults < TOML file < environment < flags, and
-//! the plain structs that come out. Reads no file and no environment itself: the caller passes both in.
+//! Parses and validates the configuration of a node.
+//!
+//! Every option is defined once, in [`TABLE`]. Values come from four layers, each of which overrides the ones
+//! before it: the defaults, the TOML file, environment variables, and flags. [`resolve`] applies the layers,
+//! checks the constraints between options, and returns plain structs. It records the origin of each value, so
+//! that an error can point to the line, variable or flag that caused it.
+//!
+//! This module reads neither files nor the environment. The caller passes both in as [`Layers`].
 
 pub mod boundaries;
 mod docs;
@@ -25,108 +31,109 @@ use std::path::PathBuf;
 use std::time::Duration;
 use transport_quic::Congestion;
 
-/// Everything one node needs to know to start. Checked: the relations between fields hold.
+/// The validated configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeOptions {
-    /// This node; never 0.
+    /// The ID of this node. Never 0.
     pub node_id: NodeId,
-    /// Directory of the state file; belongs to this node alone.
+    /// The directory of the state file. It is not shared with other nodes.
     pub data_dir: PathBuf,
     /// Addresses to listen on.
     pub listen: ListenOptions,
     /// `host:port` where other nodes reach this node's QUIC endpoint.
     pub advertise: String,
-    /// What operators say of this node; `zone` is where it stands or falls together with others.
+    /// The labels that the operator gave this node. Nodes with the same `zone` label can fail together.
     pub labels: BTreeMap<String, String>,
-    /// Nodes to ask when the data directory is empty: `host:port` of some that belong to the cluster to join.
+    /// The `host:port` addresses of cluster members through which a node with an empty data directory joins.
     pub join: Vec<String>,
-    /// All nodes that a new cluster begins with, with `host:port`, this one included, ascending by id. Empty: it does not
-    /// begin one by itself.
+    /// The IDs and `host:port` addresses of all nodes of a new cluster, including this one, sorted by ID. If
+    /// empty, the node does not create a cluster on its own.
     pub initial_cluster: Vec<(NodeId, String)>,
-    /// Number of ranges of a new cluster, unless `split_keys` names them.
+    /// The number of ranges in a new cluster. Ignored if `split_keys` is set.
     pub ranges: usize,
-    /// First keys of a new cluster's ranges but the first; empty: divide evenly. See [`NodeOptions::boundaries`].
+    /// The keys at which a new cluster's ranges are split. If empty, the key space is divided evenly. See
+    /// [`NodeOptions::boundaries`].
     pub split_keys: Vec<Bytes>,
-    /// When ranges are split by themselves.
+    /// The thresholds for splitting ranges automatically.
     pub split: SplitOptions,
     /// Certificate files.
     pub certs: CertOptions,
-    /// At least 1.
+    /// The number of workers that run the Raft groups. At least 1.
     pub workers: usize,
-    /// Sizes of the store.
+    /// The options of the store.
     pub storage: StorageOptions,
-    /// The Redis gateway.
+    /// The options of the Redis gateway.
     pub resp: RespOptions,
-    /// Bounds on requests, whatever the protocol.
+    /// The limits on requests, for all protocols.
     pub limits: RequestLimits,
-    /// Timing of elections.
+    /// The Raft timeouts, and the switches for quiescence and leases.
     pub raft: RaftTiming,
-    /// Comparing replicas.
+    /// The options for audits, which compare the replicas of a range.
     pub audit: AuditOptions,
-    /// Where replicas belong.
+    /// The options for replica placement.
     pub placement: PlacementOptions,
-    /// Links between nodes.
+    /// The options for connections between nodes.
     pub network: NetworkOptions,
-    /// Logging.
+    /// The logging options.
     pub log: LogOptions,
-    /// Who gets the page.
+    /// The clients that may open the status page.
     pub page: PageAccess,
-    /// Every option as it was said, for operators to look at.
+    /// The text and origin of every option's value, for display to operators.
     pub settings: Vec<Setting>,
 }
 
-/// An option as it was said. Sent as JSON, so fields may be added.
+/// The text and origin of one option's value. It is sent as JSON, so adding fields is compatible.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Setting {
-    /// As in the TOML file.
+    /// The option's TOML key.
     pub key: String,
-    /// Never a secret.
+    /// The value as the user wrote it. Secrets are replaced with a placeholder.
     pub value: String,
-    /// Where it was said.
+    /// The source of the value: the default, a line of the file, an environment variable or a flag.
     pub origin: String,
 }
 
 impl Setting {
-    /// Whether anybody said it.
+    /// Returns `true` if the option was set explicitly instead of left at its default.
     pub fn is_set(&self) -> bool {
         self.origin != Origin::Default.to_string()
     }
 }
 
-/// Who gets the page at the HTTP port.
+/// The clients that may open the status page on the HTTP port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PageAccess {
-    /// Browsers on the node's machine.
+    /// Only clients on the node's own machine.
     #[default]
     Loopback,
-    /// Whoever reaches the port.
+    /// Any client that can reach the port.
     Any,
-    /// Nobody.
+    /// No client. The status page is disabled.
     None,
 }
 
 /// Addresses to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenOptions {
-    /// UDP: nodes and native clients.
+    /// The UDP address for other nodes and native clients.
     pub quic: SocketAddr,
-    /// TCP: health and metrics.
+    /// The TCP address for health checks, metrics and the status page.
     pub http: SocketAddr,
-    /// TCP: Redis clients. Only loopback unless there is a password.
+    /// The TCP address for Redis clients. Must be a loopback address unless a password is set.
     pub resp: SocketAddr,
 }
 
-/// When ranges are split by themselves.
+/// The thresholds for splitting ranges automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SplitOptions {
-    /// A range is split that holds more; 0: none is.
+    /// The size in bytes above which a range is split. 0 disables splitting by size.
     pub bytes: u64,
-    /// A range is split that takes more requests per second; 0: none is.
+    /// The requests per second above which a range is split. 0 disables splitting by load.
     pub requests: u64,
 }
 
-/// PEM files.
+/// The paths of the node's PEM files for TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertOptions {
     /// The cluster's CA certificate.
@@ -137,111 +144,114 @@ pub struct CertOptions {
     pub key: PathBuf,
 }
 
-/// Sizes of the store, in bytes, and how it is scrubbed.
+/// The store's log directory, sizes and scrubber settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageOptions {
-    /// Where the log lies; None: in the data directory.
+    /// The directory of the log file. If `None`, the log is in the data directory.
     pub log_dir: Option<PathBuf>,
-    /// The log ring.
+    /// The size of the log file, which is a ring buffer.
     pub ring_bytes: u64,
-    /// Applied writes in memory before a checkpoint starts.
+    /// The amount of applied writes to keep in memory before starting a checkpoint.
     pub memtable_bytes: u64,
-    /// Page cache of the state file.
+    /// The amount of memory for caching the state file.
     pub cache_bytes: u64,
-    /// Log of each range kept for nodes that lag; 0: everything.
+    /// The amount of each range's log to keep for lagging nodes. 0 means no limit.
     pub kept_log_bytes: u64,
-    /// What the scrubber reads per second at most; 0: there is none.
+    /// The maximum bytes per second that the scrubber reads. 0 disables the scrubber.
     pub scrub_rate: u64,
-    /// From one pass of it to the next.
+    /// The time between the starts of two scrubber passes.
     pub scrub_interval: Duration,
 }
 
-/// How the replicas of ranges are compared.
+/// The options for audits, which compare the replicas of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AuditOptions {
-    /// Bytes of state read per second at most; 0: this node begins none.
+    /// The maximum bytes of state per second that an audit reads. If 0, this node starts no audits.
     pub rate: u64,
-    /// From the end of a range's audit to the next one.
+    /// The time from the end of a range's audit to the start of its next audit.
     pub interval: Duration,
 }
 
-/// Where replicas belong.
+/// The options for replica placement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PlacementOptions {
-    /// The replicas of a node that is silent for longer are replaced.
+    /// How long a node can be unreachable before its replicas are replaced.
     pub dead_after: Duration,
 }
 
-/// The Redis gateway.
+/// The options of the Redis gateway.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RespOptions {
-    /// Asked for by AUTH; None: no authentication.
+    /// The password that clients must send with AUTH. `None` disables authentication.
     pub password: Option<String>,
-    /// Whether FLUSHALL works.
+    /// Whether FLUSHALL and FLUSHDB are allowed.
     pub allow_flush: bool,
-    /// Connections accepted at a time.
+    /// The maximum number of concurrent Redis connections.
     pub connections_max: usize,
 }
 
-/// Bounds on requests, whatever the protocol.
+/// The limits on requests, for all protocols.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// Longest key, in bytes.
+    /// The maximum key size in bytes.
     pub key_bytes_max: usize,
-    /// Largest value, in bytes.
+    /// The maximum value size in bytes.
     pub value_bytes_max: usize,
-    /// Deadline of a request that names none itself.
+    /// The timeout for requests that do not specify their own.
     pub request_timeout: Duration,
 }
 
-/// Timing of elections. `heartbeat * 2 <= election_timeout_min`, `election_timeout_min * 3 / 2 <= election_timeout_max`.
+/// The Raft timeouts, and the switches for quiescence and leases.
+///
+/// Validation ensures that `heartbeat * 2 <= election_timeout_min` and `election_timeout_min * 3 / 2 <=
+/// election_timeout_max`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftTiming {
-    /// Shortest silence before a replica campaigns.
+    /// The minimum time without contact from the leader before a replica campaigns.
     pub election_timeout_min: Duration,
-    /// Longest such silence.
+    /// The maximum time without contact from the leader before a replica campaigns.
     pub election_timeout_max: Duration,
-    /// Interval between a leader's beats.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// Groups without work fall silent.
+    /// Whether idle groups quiesce, which means that they stop sending their own heartbeats.
     pub rest: bool,
-    /// Leaders answer reads by lease.
+    /// Whether leaders serve reads under a lease, without a round trip to a majority.
     pub lease: bool,
 }
 
-/// Links between nodes.
+/// The options for connections between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkOptions {
-    /// How the sending rate follows losses.
+    /// The congestion control algorithm.
     pub congestion: Congestion,
-    /// Bytes per second that all snapshots sent by this node may take together.
+    /// The maximum total bytes per second at which this node sends snapshots.
     pub bulk_bytes_per_second: u64,
 }
 
-/// Logging, to stderr.
+/// The options for the log that the node writes to stderr.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogOptions {
-    /// A filter in tracing's syntax.
+    /// The log filter, in the syntax of `tracing_subscriber::EnvFilter`.
     pub level: String,
-    /// How lines look.
+    /// The format of log lines.
     pub format: LogFormat,
-    /// Requests that take so long are slow; zero: none is.
+    /// The duration at which a request is recorded in the slow log. Zero disables the slow log.
     pub slow: Duration,
-    /// Lines about slow requests show their keys.
+    /// Whether the keys of slow requests and hot keys are shown.
     pub keys: bool,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Shows whether there is a password, never which.
+/// Shows whether a password is set, but never the password itself.
 impl fmt::Debug for RespOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let password = if self.password.is_some() { "set" } else { "none" };
@@ -255,12 +265,12 @@ impl fmt::Debug for RespOptions {
 }
 
 impl NodeOptions {
-    /// First keys of all ranges but the first, for a new cluster.
+    /// Returns the start keys of a new cluster's ranges, except that of the first range.
     pub fn boundaries(&self) -> Vec<Bytes> {
         boundaries(self.ranges, &self.split_keys).expect("options are checked when they are made")
     }
 
-    /// Notes how an option was said.
+    /// Records the value and origin of the option `key` in `settings`, replacing any earlier record.
     pub(crate) fn note(&mut self, key: &str, value: impl ToString, origin: impl ToString) {
         self.settings.retain(|setting| setting.key != key);
         self.settings.push(Setting {
@@ -270,7 +280,7 @@ impl NodeOptions {
         });
     }
 
-    /// Before any layer: only a place for the defaults to be written to.
+    /// Returns placeholder options, which are not valid until the defaults and other layers are applied.
     fn blank() -> NodeOptions {
         let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
         NodeOptions {
@@ -304,28 +314,29 @@ impl NodeOptions {
     }
 }
 
-/// A cluster of several nodes in one process, on one host, for development.
+/// The options of a development cluster, whose nodes all run in one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DevOptions {
-    /// Holds certificates, `client.toml` and a directory `node-<id>` for each node.
+    /// The directory that holds the certificates, `client.toml`, and a subdirectory `node-<id>` for each node.
     pub data_dir: PathBuf,
-    /// How many nodes, with ids from 1.
+    /// The number of nodes. Their IDs start at 1.
     pub nodes: usize,
-    /// QUIC port of node 1; node i (from 1) uses this + 10 (i - 1).
+    /// The QUIC port of node 1. Node `i` uses `quic_port + 10 * (i - 1)`.
     pub quic_port: u16,
-    /// HTTP port of node 1; likewise.
+    /// The HTTP port of node 1. Node `i` uses `http_port + 10 * (i - 1)`.
     pub http_port: u16,
-    /// RESP port of node 1; node i uses this + (i - 1).
+    /// The Redis port of node 1. Node `i` uses `resp_port + (i - 1)`.
     pub resp_port: u16,
-    /// What all nodes share; its per-node fields mean nothing. Use [`DevOptions::node`].
+    /// The options that all nodes share. The node-specific fields are meaningless here, so use
+    /// [`DevOptions::node`] to get a node's options.
     pub shared: NodeOptions,
 }
 
 impl DevOptions {
-    /// Most nodes in one process.
+    /// The maximum number of nodes in a development cluster.
     pub const NODES_MAX: usize = 9;
 
-    /// The options of node `id`, 1 to `nodes`.
+    /// Returns the options of node `id`, which must be in `1..=nodes`.
     pub fn node(&self, id: NodeId) -> NodeOptions {
         let i = u16::try_from(id.0 - 1).expect("a dev cluster has few nodes");
         let at = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
@@ -351,22 +362,22 @@ impl DevOptions {
         }
     }
 
-    /// All nodes' options, by id.
+    /// Returns the options of all nodes, sorted by ID.
     pub fn all(&self) -> Vec<NodeOptions> {
         (1..=self.nodes as u64).map(|id| self.node(NodeId(id))).collect()
     }
 }
 
-/// Where a value came from.
+/// The source of an option's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody said anything.
+    /// The option was not set, so it has its default value.
     Default,
     /// A line of the TOML file.
     File {
-        /// The file as the user named it.
+        /// The path of the file as the user gave it.
         path: String,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
     /// An environment variable.
@@ -386,16 +397,16 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Why the configuration is not usable.
+/// An error in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The option's TOML key, or what stood in its place.
+    /// The TOML key of the option, the unknown key, or `TOML` for a syntax error.
     pub key: String,
-    /// Where it was said.
+    /// The source of the invalid value.
     pub origin: Origin,
-    /// What is wrong.
+    /// A description of the problem.
     pub problem: String,
-    /// What to do; empty when the problem says it.
+    /// Advice on how to fix the problem. Empty if `problem` already includes it.
     pub hint: String,
 }
 
@@ -418,7 +429,7 @@ impl From<ConfigError> for Failure {
     }
 }
 
-/// What the user said, by layer.
+/// The sources of configuration: the TOML file, the environment and the flags.
 #[derive(Clone, Copy)]
 pub struct Layers<'a> {
     /// The TOML file's name and text.
@@ -429,14 +440,14 @@ pub struct Layers<'a> {
     pub flags: &'a [(&'static OptionSpec, String)],
 }
 
-/// A value of an option, unparsed.
+/// The unparsed value of an option, with its origin.
 struct Said {
     spec: &'static OptionSpec,
     text: String,
     origin: Origin,
 }
 
-/// The options of one node.
+/// Applies all layers and returns the validated options of one node.
 pub fn resolve(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
     let (mut options, origins) = layered(layers, |_| true)?;
     check_shared(&options, &origins)?;
@@ -444,8 +455,8 @@ pub fn resolve(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
     Ok(options)
 }
 
-/// What the nodes of a `dev` cluster share; options that name one node are not read from anywhere.
-/// FLUSHALL is allowed unless somebody said otherwise.
+/// Returns the validated options that the nodes of a `dev` cluster share. Ignores node-specific options.
+/// FLUSHALL is allowed unless `resp.allow_flush` is set explicitly.
 pub fn resolve_shared(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
     let (mut options, origins) = layered(layers, |spec| spec.scope == Scope::Any)?;
     if origins["resp.allow_flush"] == Origin::Default {
@@ -456,7 +467,7 @@ pub fn resolve_shared(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
     Ok(options)
 }
 
-/// The origin of what `flotilla dev` sets by itself.
+/// The origin that is shown for values that `flotilla dev` sets itself.
 pub(crate) const DEV: &str = "flotilla dev";
 
 type Origins = BTreeMap<&'static str, Origin>;
@@ -476,7 +487,7 @@ fn layered(
         (said.spec.set)(&mut options, &said.text).map_err(|problem| bad_value(&said, problem))?;
         let shown = match said.spec.key {
             _ if said.spec.is_secret() => "(secret)",
-            "split_keys" => "(keys)", // they would stand in the metrics and the log
+            "split_keys" => "(keys)", // keep user keys out of the metrics and the log
             _ => &said.text,
         };
         options.note(said.spec.key, shown, &said.origin);
@@ -485,7 +496,7 @@ fn layered(
     Ok((options, origins))
 }
 
-/// Everything that was said, weakest layer first.
+/// Collects the values that the user set for the `wanted` options, from the lowest precedence to the highest.
 fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>, ConfigError> {
     let mut all = match layers.file {
         Some((path, text)) => file::read(path, text)?,
@@ -493,7 +504,8 @@ fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>
     };
     let from_env = |spec: &'static OptionSpec| {
         let name = spec.env();
-        // Compose files and units set what has no value to nothing. Blanks may be a password.
+        // Compose files and systemd units pass undefined variables as empty strings, so treat a blank value
+        // as unset. A password may consist of spaces, though.
         let is_said = |text: &String| !text.is_empty() && (spec.is_secret() || !text.trim().is_empty());
         Some(Said {
             spec,
@@ -516,7 +528,7 @@ fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>
 
 fn bad_value(said: &Said, problem: String) -> ConfigError {
     let problem = if said.spec.is_secret() && said.text.is_empty() {
-        "it is empty: write one, or leave this option out".to_string()
+        "the value is empty: set one, or omit this option".to_string()
     } else if said.spec.is_secret() {
         "this value cannot be used".to_string()
     } else {
@@ -530,12 +542,12 @@ fn bad_value(said: &Said, problem: String) -> ConfigError {
     }
 }
 
-/// One write may take so large a part of the log ring: see store-redb.
+/// The store limits a single write to `1 / RING_SHARE` of the log ring. See store-redb.
 const RING_SHARE: u64 = 8;
-/// What a write takes in the log besides its key and value, at most.
+/// An upper bound on the bytes that a write occupies in the log in addition to its key and value.
 const ENTRY_BYTES_OVERHEAD: u64 = 16 << 10;
 
-/// Relations that hold for every node.
+/// Checks the constraints between the options that are not specific to one node.
 fn check_shared(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigError> {
     let wrong = |key: &'static str, problem: String, hint: &str| {
         Err(ConfigError {
@@ -550,7 +562,7 @@ fn check_shared(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigEr
     }
     let most = options.limits.key_bytes_max;
     if let Some(long) = options.split_keys.iter().find(|key| key.len() > most) {
-        let problem = format!("a key of {} bytes, but keys have at most {most}", long.len());
+        let problem = format!("a key has {} bytes, but the limit is {most} bytes", long.len());
         return wrong(
             "split_keys",
             problem,
@@ -560,23 +572,23 @@ fn check_shared(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigEr
     let explicit = options.split_keys.len() + 1;
     if explicit > 1 && origins["ranges"] != Origin::Default && options.ranges != explicit {
         let problem = format!("{} ranges, but split_keys makes {explicit}", options.ranges);
-        return wrong("ranges", problem, "give one of the two");
+        return wrong("ranges", problem, "set either ranges or split_keys, not both");
     }
     let raft = &options.raft;
     if raft.heartbeat.is_zero() || raft.heartbeat * 2 > raft.election_timeout_min {
         let problem = format!(
-            "{:?} against an election timeout of {:?}",
+            "{:?} is not valid with a minimum election timeout of {:?}",
             raft.heartbeat, raft.election_timeout_min
         );
         return wrong(
             "raft.heartbeat",
             problem,
-            "use at most half of raft.election_timeout_min",
+            "use more than 0 and at most half of raft.election_timeout_min",
         );
     }
     if raft.election_timeout_min * 3 / 2 > raft.election_timeout_max {
         let problem = format!(
-            "{:?} to {:?}",
+            "the span from {:?} to {:?} is too narrow",
             raft.election_timeout_min, raft.election_timeout_max
         );
         return wrong(
@@ -588,14 +600,14 @@ fn check_shared(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigEr
     if options.limits.request_timeout.is_zero() {
         return wrong(
             "limits.request_timeout",
-            "no time at all".to_string(),
-            "write it like 5s",
+            "the timeout is zero".to_string(),
+            "use a duration such as 5s",
         );
     }
     check_storage(options, origins)
 }
 
-/// Sizes of the store against each other and against the largest write.
+/// Checks that the log ring is large enough for the largest write and for the memtables.
 fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigError> {
     let wrong = |key: &'static str, problem: String, hint: &str| {
         Err(ConfigError {
@@ -608,7 +620,7 @@ fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigE
     let largest = (options.limits.value_bytes_max + options.limits.key_bytes_max) as u64;
     if options.storage.ring_bytes / RING_SHARE < largest + ENTRY_BYTES_OVERHEAD {
         let problem = format!(
-            "{} bytes, of which one write may take an eighth, against values of up to {}",
+            "{} bytes is too small for values of up to {} bytes, because one write may use only an eighth",
             options.storage.ring_bytes, options.limits.value_bytes_max
         );
         return wrong(
@@ -619,7 +631,7 @@ fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigE
     }
     if options.storage.memtable_bytes * 2 > options.storage.ring_bytes {
         let problem = format!(
-            "{} bytes against a ring of {}",
+            "{} bytes is too large for a log of {} bytes",
             options.storage.memtable_bytes, options.storage.ring_bytes
         );
         return wrong(
@@ -631,7 +643,7 @@ fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigE
     Ok(())
 }
 
-/// Fills what follows from other options and checks what names this node.
+/// Checks the node-specific options, and fills in the defaults that depend on other options.
 fn complete(options: &mut NodeOptions, origins: &Origins) -> Result<(), ConfigError> {
     let wrong = |key: &'static str, problem: &str, hint: String| {
         Err(ConfigError {
@@ -645,7 +657,7 @@ fn complete(options: &mut NodeOptions, origins: &Origins) -> Result<(), ConfigEr
     if id.0 == 0 {
         return wrong(
             "node_id",
-            "this node needs an id",
+            "this node needs an ID",
             "start it with --node-id 1".to_string(),
         );
     }
@@ -655,12 +667,15 @@ fn complete(options: &mut NodeOptions, origins: &Origins) -> Result<(), ConfigEr
         return wrong(
             "initial_cluster",
             problem,
-            format!("name every node, like {}=host:7400,...", id.0),
+            format!(
+                "list every node, including this one, as in {}=host:7400,...",
+                id.0
+            ),
         );
     }
     if !options.initial_cluster.is_empty() && !options.join.is_empty() {
-        let problem = "a node begins a cluster with others or joins one, not both";
-        return wrong("join", problem, "leave initial_cluster out, or join".to_string());
+        let problem = "a node can either create a cluster or join one, not both";
+        return wrong("join", problem, "set either initial_cluster or join".to_string());
     }
     let listens = options.listen.quic;
     if let (true, Some((_, listed))) = (options.advertise.is_empty(), listed) {

@@ -1,4 +1,15 @@
-//! Runs nodes: one for `flotilla start`, several in one process for `flotilla dev`, until a signal ends them.
+//! Starts and stops nodes: one for `flotilla start`, or several in one process for `flotilla dev`.
+//!
+//! A node starts in this order:
+//!
+//! 1. It loads its certificates and binds its TCP ports (`ports`), so that common mistakes fail early.
+//! 2. It opens the store (`disk`).
+//! 3. If it is not a member of a cluster, it waits until it has joined or created one (`unjoined`).
+//! 4. It starts the transport, the Raft workers and request routing (`wiring`).
+//! 5. It starts the gateways (`gateways`) and the background tasks (`tasks`).
+//!
+//! The network, the gateways and the background tasks each have their own thread (`runtime`). The main thread
+//! waits for a signal (`signals`), and then stops the components in reverse order (`node`).
 
 mod certificates;
 mod dev;
@@ -43,10 +54,11 @@ use std::path::Path;
 use tracing_subscriber::EnvFilter;
 use transport_quic::Credentials;
 
-/// Bytes of the ring prepared at a time, at most.
+/// The maximum bytes of the log ring to prepare at a time.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
-/// Runs one node until SIGINT or SIGTERM, then stops it cleanly. A second signal ends the process at once.
+/// Runs one node until SIGINT or SIGTERM, then shuts it down cleanly. A second signal exits the process
+/// immediately.
 pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     start_logging(&options.log)?;
     introduce(&options);
@@ -62,7 +74,7 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
     let (id, joins) = (plan.options.node_id, Joins::of(&plan.options)?);
     memory::tell(&plan.options);
     let Some(node) = Node::start(plan, &|pause| signals.stop_within(pause))? else {
-        tracing::info!(node = id.0, "stopped; it belongs to no cluster");
+        tracing::info!(node = id.0, "stopped before joining a cluster");
         return Ok(());
     };
     tracing::info!(
@@ -77,7 +89,7 @@ pub fn run_node(mut options: NodeOptions) -> Result<(), Failure> {
             ProcessEvent::GiveUp(why) => break Err(why),
         }
     };
-    tracing::info!(node = id.0, "stopping; a second signal ends the process at once");
+    tracing::info!(node = id.0, "stopping; send a second signal to exit immediately");
     node.leave();
     ended
 }
@@ -123,9 +135,9 @@ fn start_logging(options: &LogOptions) -> Result<(), Failure> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(io::stderr().is_terminal())
-        .log_internal_errors(false) // they would go to stderr, too, and a log that is full must not end the node
+        .log_internal_errors(false) // they would also go to stderr, and a full log must not crash the node
         .with_writer(|| log::Writer);
-    // An embedder that logs already keeps its own way of doing so.
+    // `try_init` fails if an embedding program has installed its own subscriber, which then stays in use.
     match options.format {
         LogFormat::Text => {
             let lines = lines.with_filter_reloading();
@@ -149,7 +161,8 @@ fn start_logging(options: &LogOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first line of the log: what runs, and with which options other than the defaults.
+/// Logs the version, the commit and the explicitly set options at startup. Warns if the password has
+/// invisible characters at either end.
 fn introduce(options: &NodeOptions) {
     let set = options.settings.iter().filter(|setting| setting.is_set());
     let set: Vec<String> = set
@@ -186,7 +199,8 @@ fn credentials(certs: &CertOptions, id: NodeId) -> Result<Credentials, Failure> 
         .map_err(|error| Failure::new(Code::Configuration, error.to_string()))
 }
 
-/// Prepares at most `segment_bytes_max` of the ring at a time.
+/// Builds the store's options. The store prepares at most `segment_bytes_max` bytes of the log ring at a
+/// time.
 fn store_options(sizes: &StorageOptions, workers: usize, segment_bytes_max: u64) -> store_redb::Options {
     let options = store_redb::Options {
         segment_bytes: segment_bytes_max,

@@ -3,10 +3,10 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Interval, MissedTickBehavior};
 
-/// Milliseconds since 1970; 0 before.
+/// Returns the milliseconds since the Unix epoch, or 0 if the system clock is set before it.
 pub(crate) fn wall_clock() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).expect("millions of years from now")
+    u64::try_from(since.as_millis()).expect("the time in milliseconds fits into 64 bits")
 }
 
 /// Returns a timer that ticks at once and then every `period`. It does not catch up on missed ticks.

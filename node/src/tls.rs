@@ -1,11 +1,14 @@
-//! Certificates: makes the cluster's CA, node and client certificates, and loads them with errors that say
-//! what to do. Plain functions over a directory; who presents which certificate to whom is transport-quic's
-//! business.
+//! Creates and loads the certificates of the cluster's CA, nodes and clients.
 //!
-//! A directory holds `ca.crt`, `ca.key`, `node-<id>.crt`, `node-<id>.key`, `client.crt`, `client.key`, all
-//! PEM. Keys are readable by their owner only. Nothing is ever overwritten. `ca.key` is needed only to make
-//! certificates: keep it away from the nodes. A `ca.crt` with several certificates makes all of them trusted: that is
-//! how one CA takes the place of another; the first is the one that `ca.key` belongs to.
+//! These functions only work with files, and return errors that say how to fix the problem. The
+//! `transport-quic` crate uses the certificates in connections.
+//!
+//! A certificate directory holds the PEM files `ca.crt`, `ca.key`, `node-<id>.crt`, `node-<id>.key`,
+//! `client.crt` and `client.key`. Keys are readable only by their owner, and existing files are never
+//! overwritten. `ca.key` is only needed to issue certificates, so keep it off the nodes.
+//!
+//! If `ca.crt` contains several certificates, all of them are trusted, which allows the CA to be rotated.
+//! `ca.key` must belong to the first one.
 
 mod validity;
 
@@ -37,21 +40,21 @@ use transport_quic::{
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::trust";
 
-/// How long a CA lives.
+/// The validity period of a CA certificate.
 pub const CA_LIFETIME: Duration = Duration::from_secs(3650 * 24 * 3600);
-/// How long node and client certificates live unless told otherwise.
+/// The default validity period of node and client certificates.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(730 * 24 * 3600);
-/// Certificates are valid from this long before they are made, so that clocks need not agree exactly.
+/// Certificates are backdated by this much, to tolerate clock differences between machines.
 const CLOCK_SLACK: Duration = Duration::from_secs(3600);
-/// The longest name of a client: a DNS label holds 63 bytes.
+/// The maximum length of a client name. With its prefix, the name must fit into a DNS label of 63 bytes.
 const CLIENT_NAME_MAX: usize = 63 - CLIENT_PREFIX.len();
 
 /// A certificate and its key on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate, PEM.
+    /// The path of the PEM certificate.
     pub certificate: PathBuf,
-    /// Its private key, PEM, mode 0600.
+    /// The path of the PEM private key, which is created with mode 0600.
     pub key: PathBuf,
 }
 
@@ -63,87 +66,85 @@ impl Files {
         }
     }
 
-    /// `ca.crt` and `ca.key`.
+    /// Returns the paths of `ca.crt` and `ca.key` in `directory`.
     pub fn of_ca(directory: &Path) -> Files {
         Files::new(directory, "ca")
     }
 
-    /// `node-<id>.crt` and `node-<id>.key`.
+    /// Returns the paths of `node-<id>.crt` and `node-<id>.key` in `directory`.
     pub fn of_node(directory: &Path, id: NodeId) -> Files {
         Files::new(directory, &node_name(id))
     }
 
-    /// `client.crt` and `client.key`.
+    /// Returns the paths of `client.crt` and `client.key` in `directory`.
     pub fn of_client(directory: &Path) -> Files {
         Files::new(directory, "client")
     }
 }
 
-/// What can be wrong with certificates, and what to do about it.
+/// An error from creating or loading certificates. Most messages include advice on how to fix it.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// A file that must be there is not.
-    #[error("{path} is missing; make it with `{remedy}` or point to the right directory")]
+    /// A required file does not exist.
+    #[error("{path} is missing; create it with `{remedy}`, or check the path")]
     Missing {
-        /// The file.
+        /// The path of the missing file.
         path: PathBuf,
-        /// The command that makes it.
+        /// The command that creates the file.
         remedy: &'static str,
     },
-    /// A file that must not be there is.
+    /// A file that would be created already exists.
     #[error("{0} exists already and is never overwritten; move it away or choose another directory")]
     Exists(PathBuf),
-    /// Reading or writing failed.
+    /// Reading or writing a file failed.
     #[error("{path}: {source}")]
     Io {
-        /// The file or directory.
+        /// The file or directory that could not be accessed.
         path: PathBuf,
-        /// Why.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// Not the PEM text it should be.
-    #[error("{path} holds no PEM {expected} ({why}); restore the file or make a new one")]
+    /// A file does not contain the expected PEM data.
+    #[error("{path} holds no PEM {expected} ({why}); restore the file or create a new one")]
     NotPem {
-        /// The file.
+        /// The path of the invalid file.
         path: PathBuf,
-        /// What was looked for.
+        /// The kind of data that was expected: "certificate" or "private key".
         expected: &'static str,
-        /// What the parser said.
+        /// The PEM parser's error message.
         why: String,
     },
-    /// The certificate belongs to another key.
-    #[error("{key} is not the key of {certificate}; restore the pair that was made together")]
+    /// The private key does not match the certificate.
+    #[error("{key} is not the key of {certificate}; use the key that was created with this certificate")]
     KeyMismatch {
         /// The key file.
         key: PathBuf,
         /// The certificate file.
         certificate: PathBuf,
     },
-    /// The key cannot be used at all.
+    /// The TLS library cannot use the private key.
     #[error("{path} holds a key that cannot be used: {why}")]
     BadKey {
         /// The key file.
         path: PathBuf,
-        /// Why.
+        /// The TLS library's error message.
         why: String,
     },
-    /// Past its end, or the clock is wrong.
-    #[error(
-        "{0} has expired; make a new certificate with the same CA, or set the clock of this machine right"
-    )]
+    /// The certificate has expired, or the local clock is wrong.
+    #[error("{0} has expired; create a new certificate with the same CA, or correct this machine's clock")]
     Expired(PathBuf),
-    /// Before its beginning: the clock is wrong.
-    #[error("{0} is not valid yet; set the clock of this machine right")]
+    /// The certificate is not valid yet, which usually means that the local clock is wrong.
+    #[error("{0} is not valid yet; correct this machine's clock")]
     NotYetValid(PathBuf),
-    /// Issued by some other CA.
-    #[error("{certificate} was not issued by {ca}; use the ca.crt that it was made with")]
+    /// The certificate was not issued by a trusted CA.
+    #[error("{certificate} was not issued by {ca}; use the ca.crt of the CA that issued it")]
     WrongCa {
         /// The certificate file.
         certificate: PathBuf,
         /// The CA file.
         ca: PathBuf,
     },
-    /// Its extended key usage leaves out what it is needed for.
+    /// The certificate's extended key usage does not allow the role in which it is needed.
     #[error(
         "{path} may not be used by a {role}: its extended key usage lacks {usage}; a node's certificate needs serverAuth and \
          clientAuth, a client's clientAuth (docs/operating/certificates.md)"
@@ -151,75 +152,79 @@ pub enum TlsError {
     Usage {
         /// The certificate file.
         path: PathBuf,
-        /// `server` or `client`. A node is both.
+        /// The role that is not allowed: `server` or `client`. A node acts in both roles.
         role: &'static str,
-        /// What is missing.
+        /// The missing key usage: `serverAuth` or `clientAuth`.
         usage: &'static str,
     },
-    /// The key is encrypted.
+    /// The private key is encrypted with a passphrase.
     #[error(
-        "{0} is encrypted with a passphrase, and nobody is there to type it when a node starts; write the key without one: \
-         `openssl pkey -in {0} -out NEW.key`"
+        "{0} is encrypted with a passphrase, which is not supported; remove it with `openssl pkey -in {0} \
+         -out NEW.key`"
     )]
     EncryptedKey(PathBuf),
-    /// Refused for another reason.
+    /// The TLS library rejected the certificate for a reason that no other variant covers.
     #[error("{path} is not an acceptable certificate: {why}")]
     Unacceptable {
         /// The certificate file.
         path: PathBuf,
-        /// Why.
+        /// The TLS library's error message.
         why: String,
     },
-    /// The names in it are not ours.
+    /// The names in the certificate do not identify a Flotilla node, client or cluster.
     #[error("{path} {source}")]
     Names {
         /// The certificate file.
         path: PathBuf,
-        /// Why.
+        /// The problem with the certificate's names.
         source: IdentityError,
     },
-    /// A genuine certificate of somebody else.
-    #[error("{path} was made for {found}, not for {wanted}; use that certificate there")]
+    /// The certificate is valid, but was issued for a different node or for a client.
+    #[error("{path} was made for {found}, not for {wanted}; use this node's own certificate")]
     WrongName {
         /// The certificate file.
         path: PathBuf,
-        /// Whom it names.
+        /// The identity that the certificate names.
         found: CertifiedName,
-        /// Who wants to use it.
+        /// The name of the node that tried to use the certificate.
         wanted: String,
     },
-    /// CAs of several clusters in one file.
+    /// The CA file contains CAs of more than one cluster.
     #[error("{path} holds CAs of clusters {first} and {other}; a node belongs to one cluster")]
     MixedClusters {
         /// The CA file.
         path: PathBuf,
         /// The cluster of the first certificate.
         first: ClusterId,
-        /// That of a later one.
+        /// The cluster of a later certificate in the file.
         other: ClusterId,
     },
-    /// A host name that cannot stand in a certificate or would forge an identity.
+    /// A host name is not valid in a certificate, or has a prefix that is reserved for identities.
     #[error("`{0}` cannot be a host of a node certificate; give DNS names or IP addresses")]
     BadHost(String),
-    /// A client name that cannot stand in a certificate.
-    #[error("`{0}` cannot be a client name; use 1 to {CLIENT_NAME_MAX} of a-z, 0-9 and inner -")]
+    /// A client name is not valid in a certificate.
+    #[error(
+        "`{0}` cannot be a client name; use 1 to {CLIENT_NAME_MAX} characters from a-z, 0-9 and -, with \
+         no - at either end"
+    )]
     BadClientName(String),
-    /// Node ids begin at 1.
-    #[error("0 is no node id; use 1 or more")]
+    /// The node ID is 0, but node IDs start at 1.
+    #[error("0 is not a valid node ID; use 1 or higher")]
     BadNodeId,
-    /// The crypto library refused.
-    #[error("making a certificate failed: {0}")]
+    /// The cryptography library failed to generate a key, a certificate or random bytes.
+    #[error("cannot create the certificate: {0}")]
     Crypto(String),
 }
 
-/// Makes a CA with a new cluster id: `ca.crt` and `ca.key` in `directory`, which is created if need be.
+/// Creates the CA of a new cluster and returns the new cluster ID. Writes `ca.crt` and `ca.key` to
+/// `directory`, creating it if necessary.
 pub fn create_ca(directory: &Path) -> Result<ClusterId, TlsError> {
     let cluster = mint_cluster_id()?;
     create_ca_of(directory, cluster)?;
     Ok(cluster)
 }
 
-/// Makes one more CA for a cluster that exists, to take the place of the old one.
+/// Creates a new CA for the existing `cluster` in `directory`, in order to rotate the old one out.
 pub fn create_ca_of(directory: &Path, cluster: ClusterId) -> Result<(), TlsError> {
     let files = Files::of_ca(directory);
     refuse_existing(&files)?;
@@ -228,7 +233,8 @@ pub fn create_ca_of(directory: &Path, cluster: ClusterId) -> Result<(), TlsError
     write_pair(directory, &files, &certificate.pem(), &key)
 }
 
-/// Makes the certificate of node `id`, valid under `hosts` too (DNS names or addresses clients may check).
+/// Creates the certificate and key of node `id` in `directory`. The certificate is also valid for `hosts`,
+/// which are DNS names or IP addresses that clients may verify.
 pub fn create_node(
     directory: &Path,
     id: NodeId,
@@ -258,7 +264,7 @@ pub fn create_node(
     Ok(files)
 }
 
-/// Makes `client.crt` and `client.key` for the client `name`.
+/// Creates `client.crt` and `client.key` in `directory` for the client `name`.
 pub fn create_client(directory: &Path, name: &str, lifetime: Duration) -> Result<Files, TlsError> {
     check_client_name(name)?;
     let files = Files::of_client(directory);
@@ -275,7 +281,7 @@ pub fn create_client(directory: &Path, name: &str, lifetime: Duration) -> Result
     Ok(files)
 }
 
-/// Loads what node `id` needs from `directory`: `ca.crt` and its own pair.
+/// Loads the credentials of node `id` from `ca.crt`, `node-<id>.crt` and `node-<id>.key` in `directory`.
 pub fn load_node(directory: &Path, id: NodeId) -> Result<Credentials, TlsError> {
     load_node_files(
         &Files::of_ca(directory).certificate,
@@ -284,7 +290,8 @@ pub fn load_node(directory: &Path, id: NodeId) -> Result<Credentials, TlsError> 
     )
 }
 
-/// Loads what node `id` needs from files given one by one.
+/// Loads the credentials of node `id` from the given paths, and checks that the certificate was issued for
+/// that node.
 pub fn load_node_files(ca: &Path, files: &Files, id: NodeId) -> Result<Credentials, TlsError> {
     let credentials = load(ca, files, "flotilla cert node")?;
     if credentials.name != CertifiedName::Node(id) {
@@ -298,7 +305,7 @@ pub fn load_node_files(ca: &Path, files: &Files, id: NodeId) -> Result<Credentia
     Ok(credentials)
 }
 
-/// Loads what a client needs from `directory`: `ca.crt`, `client.crt` and `client.key`.
+/// Loads a client's credentials from `ca.crt`, `client.crt` and `client.key` in `directory`.
 pub fn load_client(directory: &Path) -> Result<Credentials, TlsError> {
     load(
         &Files::of_ca(directory).certificate,
@@ -307,8 +314,9 @@ pub fn load_client(directory: &Path) -> Result<Credentials, TlsError> {
     )
 }
 
-/// Loads the trusted CA certificates and a pair issued by one of them, and checks that they belong together and are
-/// valid now.
+/// Loads the trusted CA certificates, and a certificate with its key. Checks that the key matches, and that
+/// the certificate was issued by one of the CAs and is currently valid. `remedy` is the command to suggest if
+/// the certificate or key is missing.
 pub fn load(ca: &Path, files: &Files, remedy: &'static str) -> Result<Credentials, TlsError> {
     let roots = read_certificates(ca, "flotilla cert ca")?;
     let cluster = cluster_of_all(&roots, ca)?;
@@ -326,7 +334,7 @@ pub fn load(ca: &Path, files: &Files, remedy: &'static str) -> Result<Credential
     })
 }
 
-/// The cluster that every one of these CAs stands for.
+/// Returns the cluster ID of the CA certificates in `roots`. Fails unless they all have the same one.
 fn cluster_of_all(roots: &[CertificateDer<'static>], path: &Path) -> Result<ClusterId, TlsError> {
     let clusters = roots.iter().map(|root| cluster_of(root).map_err(names(path)));
     let clusters: Vec<ClusterId> = clusters.collect::<Result<_, _>>()?;
@@ -340,7 +348,7 @@ fn cluster_of_all(roots: &[CertificateDer<'static>], path: &Path) -> Result<Clus
     }
 }
 
-/// The cluster id that `ca.crt` in `directory` carries.
+/// Returns the cluster ID from `ca.crt` in `directory`.
 pub fn cluster_id(directory: &Path) -> Result<ClusterId, TlsError> {
     let path = Files::of_ca(directory).certificate;
     cluster_of(&read_certificates(&path, "flotilla cert ca")?[0]).map_err(names(&path))
@@ -352,7 +360,8 @@ struct Leaf<'a> {
     expires: SystemTime,
 }
 
-/// Signs a leaf with the directory's CA and writes it, after checking it as its users will.
+/// Signs a leaf certificate with the CA in `directory`, verifies it as a peer would, and writes it with its
+/// key.
 fn issue(directory: &Path, files: &Files, leaf: &Leaf<'_>) -> Result<(), TlsError> {
     refuse_existing(files)?;
     let ca_files = Files::of_ca(directory);
@@ -368,7 +377,8 @@ fn issue(directory: &Path, files: &Files, leaf: &Leaf<'_>) -> Result<(), TlsErro
     write_pair(directory, files, &certificate.pem(), &key)
 }
 
-/// Only the CA's name and key enter a signature, and its name follows from the cluster id: nothing to parse.
+/// Generates a key and signs a certificate for it. Signing needs only the CA's key and name, and the name is
+/// derived from the cluster ID, so the CA certificate need not be parsed in full.
 fn sign(
     ca_files: &Files,
     ca: &CertificateDer<'static>,
@@ -413,7 +423,8 @@ fn subject(name: &str) -> DistinguishedName {
     subject
 }
 
-/// A host must not be a name that stands for an identity, or a certificate would be two things at once.
+/// Validates a host name for a node certificate. Rejects the prefixes of node, client and cluster names,
+/// which would give the certificate a second identity.
 fn check_host(host: &str) -> Result<(), TlsError> {
     let reserved = [NODE_PREFIX, CLIENT_PREFIX, CLUSTER_PREFIX]
         .iter()
@@ -437,7 +448,7 @@ fn check_client_name(name: &str) -> Result<(), TlsError> {
 fn mint_cluster_id() -> Result<ClusterId, TlsError> {
     let mut id = [0; 16];
     let random = provider().secure_random.fill(&mut id);
-    random.map_err(|_| TlsError::Crypto("the system gave no random bytes".to_owned()))?;
+    random.map_err(|_| TlsError::Crypto("cannot get random bytes from the operating system".to_owned()))?;
     Ok(ClusterId(id))
 }
 
@@ -511,7 +522,7 @@ fn check_key(
     }
 }
 
-/// Checks `chain` as whoever is dialed with it will.
+/// Verifies `chain` as a client certificate, as a node does when it accepts a connection.
 fn check_issued(
     ca_path: &Path,
     trusted: &[CertificateDer<'static>],
@@ -522,7 +533,7 @@ fn check_issued(
     explain(outcome, ca_path, path, ("client", "clientAuth"))
 }
 
-/// Checks a node's certificate as whoever dials the node will.
+/// Verifies a node's certificate as a server certificate, as a peer does when it connects to the node.
 fn check_serving(ca_path: &Path, credentials: &Credentials, path: &Path) -> Result<(), TlsError> {
     let roots = roots(ca_path, &credentials.roots)?;
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
@@ -536,7 +547,8 @@ fn check_serving(ca_path: &Path, credentials: &Credentials, path: &Path) -> Resu
     explain(outcome, ca_path, path, ("server", "serverAuth"))?;
     if dialed_as(ANY_NODE.to_owned()).is_err() {
         let path = path.display();
-        tracing::warn!(target: LOG_TARGET, %path, "this certificate lacks the DNS name {ANY_NODE}: native clients and new nodes can not connect to this node");
+        tracing::warn!(target: LOG_TARGET, %path, "this certificate lacks the DNS name {ANY_NODE}: native \
+             clients and new nodes cannot connect to this node");
     }
     Ok(())
 }
@@ -557,7 +569,7 @@ fn roots(ca_path: &Path, trusted: &[CertificateDer<'static>]) -> Result<Arc<Root
     Ok(Arc::new(roots))
 }
 
-/// What a refusal means to whoever has the files.
+/// Converts a verification error from rustls into a `TlsError` that names the file and the fix.
 fn explain(
     outcome: Result<(), rustls::Error>,
     ca_path: &Path,
@@ -599,7 +611,7 @@ fn refuse_existing(files: &Files) -> Result<(), TlsError> {
     Ok(())
 }
 
-/// The certificate comes last: where it exists, its key does.
+/// Writes the key and then the certificate, so that a certificate never exists without its key.
 fn write_pair(directory: &Path, files: &Files, certificate: &str, key: &KeyPair) -> Result<(), TlsError> {
     let failed = |source| TlsError::Io {
         path: directory.to_owned(),

@@ -1,4 +1,5 @@
-//! `flotilla debug`: looks into files of nodes that are stopped. Only `recover apply` and `isolate` write to them.
+//! Implements `flotilla debug`, which inspects the files of stopped nodes. Only `recover apply` and `isolate`
+//! modify them.
 
 use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
 use crate::cluster::cluster_file::ClusterFile;
@@ -16,7 +17,7 @@ mod recover;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DebugCommand {
-    /// Look into the state file and the log of a stopped node.
+    /// Inspect the state file and the log of a stopped node.
     #[command(subcommand)]
     Store(StoreCommand),
     /// Restore service after ranges have permanently lost most or all of their replicas.
@@ -28,24 +29,24 @@ pub(super) enum DebugCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreCommand {
-    /// Read everything and verify every checksum; exit code 71 if anything is damaged.
+    /// Verify every checksum in the store. Exits with 71 if anything is corrupt.
     Check(FileArguments),
-    /// Show how large the parts are.
+    /// Show the size of each part of the store.
     Stats(FileArguments),
-    /// Show what is stored, a line each.
+    /// Print the rows of one table of the store.
     Dump {
         #[command(flatten)]
         file: FileArguments,
-        /// What to show.
+        /// The table to print.
         #[arg(long, value_enum)]
         table: TableName,
-        /// Only this group.
+        /// Print only the rows of this Raft group.
         #[arg(long, value_name = "ID")]
         group: Option<u64>,
-        /// At most so many lines.
+        /// The maximum number of rows to print.
         #[arg(long, default_value_t = 1000, value_name = "N")]
         limit: usize,
-        /// How keys are written.
+        /// The format in which keys are printed.
         #[arg(long, value_enum, default_value_t)]
         key_format: KeyFormat,
     },
@@ -53,7 +54,7 @@ pub(super) enum StoreCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct FileArguments {
-    /// A node's data directory, or the state file in it.
+    /// The node's data directory, or its state file.
     #[arg(value_name = "PATH")]
     path: PathBuf,
     #[command(flatten)]
@@ -62,13 +63,13 @@ pub(super) struct FileArguments {
 
 #[derive(Debug, Default, Args)]
 struct LogDirectory {
-    /// The node's storage.log_dir, if it has one.
+    /// The node's storage.log_dir, if that option is set.
     #[arg(long, value_name = "DIR")]
     log_dir: Option<PathBuf>,
 }
 
 impl LogDirectory {
-    /// The files that a path stands for.
+    /// Returns the paths of the state file and the log, given either a data directory or a state file.
     fn files(&self, path: &Path) -> Files {
         let files = match path.is_dir() {
             true => Files::in_directory(path),
@@ -81,18 +82,18 @@ impl LogDirectory {
     }
 }
 
-/// A part of a store.
+/// A table of the store that `dump` can print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum TableName {
-    /// Records of the log that a start replays.
+    /// The log records that the next start replays.
     Log,
-    /// Groups, as a start restores them.
+    /// The Raft groups, as the next start restores them.
     Groups,
-    /// Log entries kept for peers that lag.
+    /// The log entries that are kept for lagging peers.
     Cold,
-    /// Replicas that may not come back.
+    /// The tombstones that prevent deleted replicas from being created again.
     Tombstones,
-    /// Stored keys.
+    /// The stored keys.
     Data,
 }
 
@@ -154,7 +155,7 @@ fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
             }
             if is_cut && output != Format::Json {
                 output::remark(&format!(
-                    "only {limit} lines are shown: --limit N shows more of them"
+                    "the output was cut at --limit {limit}: use a higher limit to see more"
                 ));
             }
             Ok(())
@@ -162,7 +163,8 @@ fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
     }
 }
 
-/// What was found is printed even if something is wrong; the failure follows on stderr.
+/// Verifies the store and prints the findings. If there is corruption, the findings are still printed before
+/// the error is returned.
 fn check(files: &Files, output: Format) -> Result<(), Failure> {
     let offline = open(files)?;
     let (found, problems) = offline.check().map_err(failure)?;
@@ -172,20 +174,21 @@ fn check(files: &Files, output: Format) -> Result<(), Failure> {
     }
     if !offline.was_closed() && output != Format::Json {
         output::remark(
-            "these files were not closed: their node crashed, or they were copied while it ran. Such a copy lacks what the node \
-             wrote since, and is no backup",
+            "these files were not closed: their node crashed, or they were copied while it was running. \
+             Such a copy lacks the node's later writes, and is not a valid backup",
         );
     }
     Ok(())
 }
 
-const DAMAGED: &str = "start no node on these files. If its log lies elsewhere, name it with --log-dir; if they are a node's own \
-                       and whole, move them away and let the cluster replace it";
+const DAMAGED: &str = "do not start a node on these files. If the log is in another directory, pass it with \
+     --log-dir. If these are the node's own complete files, move them away and replace the node \
+     (docs/operating/disks.md)";
 
 fn open(files: &Files) -> Result<Offline, Failure> {
     if files.unconverted().is_none() && matches!(files.state.try_exists(), Ok(false)) {
         let message = format!("there is no state file {}", files.state.display());
-        return Err(Failure::new(Code::NotFound, message).hint("name a node's data directory"));
+        return Err(Failure::new(Code::NotFound, message).hint("pass the data directory of a node"));
     }
     Offline::open_files(files).map_err(failure)
 }
@@ -198,10 +201,10 @@ fn open_cluster_file(data_dir: &Path, node: NodeId) -> Result<ClusterFile, Failu
             "there is no cluster.json in {}, or it is empty",
             data_dir.display()
         );
-        return Err(Failure::new(Code::Corruption, message).hint("put a copy of it back"));
+        return Err(Failure::new(Code::Corruption, message).hint("restore it from a copy"));
     }
     if notes.needed_level() > CURRENT_LEVEL {
-        let message = "a newer version of flotilla ran here";
+        let message = "this data directory was used by a newer version of flotilla";
         return Err(Failure::new(Code::NewerFormat, message).hint("use that version"));
     }
     Ok(notes)
@@ -237,7 +240,7 @@ fn render_rows(rows: &[Cells], keys: KeyFormat, format: Format) -> String {
         return json_list("StoreDump", rows.iter().map(json).collect());
     }
     let Some(first) = rows.first() else {
-        return "nothing is stored there".to_string();
+        return "no rows found".to_string();
     };
     let columns: Vec<Column> = first
         .iter()
@@ -303,7 +306,7 @@ mod tests {
         );
         assert_eq!(
             render_rows(&[], KeyFormat::Escaped, Format::Table),
-            "nothing is stored there"
+            "no rows found"
         );
     }
 

@@ -5,20 +5,22 @@ use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// What the system refused in the data directory, and what to do about it. Only what a disk does wrong is called so.
+/// Converts an I/O error in a data directory into a `Failure` with an exit code and advice. Errors that the
+/// operator can fix, such as wrong permissions, are reported as configuration errors instead of disk
+/// failures.
 pub(crate) fn refused(directory: &Path, message: String, error: &io::Error) -> Failure {
     let at = directory.display();
     let (code, hint) = match error.kind() {
         ErrorKind::PermissionDenied => (
             Code::Configuration,
             format!(
-                "{at} must belong to the user that runs the node, who may write there: `chown` it, `chmod 700` it, or choose \
-                 another with --data-dir"
+                "{at} must be owned and writable by the user that runs the node: `chown` it, `chmod 700` \
+                 it, or choose another directory with --data-dir"
             ),
         ),
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory | ErrorKind::IsADirectory => (
             Code::of_unusable(error),
-            format!("{at} must be a directory; if it is a link, look whether what it points to is mounted"),
+            format!("{at} must be a directory; if it is a link, check that its target is mounted"),
         ),
         ErrorKind::ReadOnlyFilesystem => (
             Code::Configuration,
@@ -26,29 +28,30 @@ pub(crate) fn refused(directory: &Path, message: String, error: &io::Error) -> F
         ),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (
             Code::WriteFailed,
-            format!("make room on the disk under {at}: a new node needs storage.ring_bytes and more"),
+            format!("free up space on the disk under {at}: a new node needs more than storage.ring_bytes"),
         ),
         _ if is_lacking(error) => (
             Code::Configuration,
             format!(
-                "the file system under {at}{} can not do that; ext4, XFS and Btrfs can",
+                "the file system under {at}{} does not support this operation; use ext4, XFS or Btrfs",
                 type_of(directory).map_or_else(String::new, |kind| format!(" ({kind})"))
             ),
         ),
         _ => (
             Code::WriteFailed,
-            format!("look at the health of the disk under {at}, and at the system's log"),
+            format!("check the health of the disk under {at}, and the system log"),
         ),
     };
     Failure::new(code, message).hint(hint)
 }
 
-/// Whether the file system has no such operation, or no locks.
+/// Returns `true` if `error` means that the file system does not support the operation, or does not support
+/// locks.
 fn is_lacking(error: &io::Error) -> bool {
     error.kind() == ErrorKind::Unsupported || error.raw_os_error() == Some(Errno::NOLCK.raw_os_error())
 }
 
-/// The type of the file system that holds a directory, as `mount` calls it.
+/// Returns the type of the file system that holds `directory`, as listed in `/proc/self/mounts`.
 fn type_of(directory: &Path) -> Option<String> {
     let (path, mounts) = (
         directory.canonicalize().ok()?,
@@ -56,7 +59,8 @@ fn type_of(directory: &Path) -> Option<String> {
     );
     let fields = mounts.lines().map(|mount| mount.split(' ').skip(1));
     let found = fields.filter_map(|mut fields| Some((Path::new(fields.next()?), fields.next()?)));
-    // Of several at one place the last one is seen.
+    // If several file systems have the same mount point, the last one is visible, and `max_by_key` returns
+    // it.
     let holding = found
         .filter(|(at, _)| path.starts_with(at))
         .max_by_key(|(at, _)| at.as_os_str().len());
@@ -79,11 +83,14 @@ mod tests {
         for lacking in [Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOLCK] {
             let (code, hint) = told(lacking.into());
             let kind = type_of(Path::new("/")).unwrap();
-            let named = format!("the file system under / ({kind}) can not do that");
+            let named = format!("the file system under / ({kind}) does not support this operation");
             assert!(code == Code::Configuration && hint.starts_with(&named), "{hint}");
         }
         let (code, hint) = told(ErrorKind::StorageFull.into());
-        assert!(code == Code::WriteFailed && hint.contains("make room"), "{hint}");
+        assert!(
+            code == Code::WriteFailed && hint.contains("free up space"),
+            "{hint}"
+        );
         let (code, hint) = told(Errno::IO.into());
         assert!(code == Code::WriteFailed && hint.contains("health"), "{hint}");
     }

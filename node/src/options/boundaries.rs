@@ -1,20 +1,20 @@
-//! Where a new cluster's ranges begin. Pure.
+//! Computes the start keys of a new cluster's ranges.
 
 use bytes::Bytes;
 use std::fmt;
 
-/// Most ranges of a new cluster, evenly cut or at explicit keys.
+/// The maximum number of ranges in a new cluster, whether they are split evenly or at explicit keys.
 pub const RANGES_MAX: usize = 4096;
-/// Up to this many ranges begin at prefixes of two hexadecimal digits, more at prefixes of four.
+/// The largest number of ranges whose start keys have two hexadecimal digits. Larger numbers use four digits.
 const SHORT_MAX: usize = 256;
 const _: () = assert!(RANGES_MAX <= 1 << 16, "each range needs a prefix of its own");
 
-/// Why no ranges can be cut this way.
+/// The reason why a range count or a list of split keys is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadBoundaries {
-    /// The number of ranges is 0 or more than [`RANGES_MAX`]; split keys make one more than they are.
+    /// The number of ranges is 0 or exceeds [`RANGES_MAX`]. A list of n split keys creates n + 1 ranges.
     Count(usize),
-    /// The empty key already starts the first range.
+    /// A split key is empty. The first range always starts at the empty key.
     Empty,
     /// Two split keys are the same after rounding to the start of their `{tag}`.
     Twice(Bytes),
@@ -26,7 +26,10 @@ impl fmt::Display for BadBoundaries {
             BadBoundaries::Count(count) => {
                 write!(f, "{count} ranges: use 1 to {RANGES_MAX}")
             }
-            BadBoundaries::Empty => write!(f, "an empty split key: the first range starts there anyway"),
+            BadBoundaries::Empty => write!(
+                f,
+                "a split key is empty, but the first range always starts at the empty key"
+            ),
             BadBoundaries::Twice(key) => {
                 write!(
                     f,
@@ -40,8 +43,10 @@ impl fmt::Display for BadBoundaries {
 
 impl std::error::Error for BadBoundaries {}
 
-/// The first key of every range but the first, ascending. Explicit split keys win; without any, the hexadecimal
-/// prefixes 00..ff (beyond 256 ranges 0000..ffff) are divided evenly over `ranges`.
+/// Returns the start keys of all ranges except the first, in ascending order.
+///
+/// Uses `split_keys` if there are any. Otherwise, divides the hexadecimal prefixes `00` to `ff` evenly into
+/// `ranges` ranges, or `0000` to `ffff` for more than 256 ranges.
 pub fn boundaries(ranges: usize, split_keys: &[Bytes]) -> Result<Vec<Bytes>, BadBoundaries> {
     if split_keys.is_empty() {
         even(ranges)
@@ -80,7 +85,8 @@ fn explicit(split_keys: &[Bytes]) -> Result<Vec<Bytes>, BadBoundaries> {
     }
 }
 
-/// A leading `{tag}` is never split: the key is rounded down to its tag. `{}` is no tag.
+/// Truncates `key` to its leading `{tag}`, if it has one, because keys with the same tag must stay in one
+/// range. `{}` is not a tag.
 fn tag_start(key: &Bytes) -> Bytes {
     let end = key.iter().position(|&byte| byte == b'}');
     match end {

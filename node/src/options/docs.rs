@@ -1,4 +1,4 @@
-//! docs/reference/config.md and docs/reference/flotilla.toml, written from the table. Pure.
+//! Generates docs/reference/config.md and docs/reference/flotilla.toml from the option table.
 
 use super::{OptionSpec, TABLE};
 use std::fmt::Write as _;
@@ -8,24 +8,32 @@ const HEAD: &str = "\
 
 <!-- Generated from node/src/options/table.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla options`. -->
 
-`flotilla start` takes every option below as a flag, as an environment variable and as a key of the TOML file named by
-`--config FILE` (or `FLOTILLA_CONFIG`). A flag wins over the environment, the environment over the file, the file over the
-default. A key the table does not know is refused; a variable that begins with `FLOTILLA_` and has no effect is named in the log. A
-variable without a value counts as not set. `flotilla dev` takes the options marked `dev` as well, and sets the others itself.
-[flotilla.toml](flotilla.toml) is a complete file, with every option at its default.
+`flotilla start` accepts every option on this page as a flag, as an environment variable, and as a key in the
+TOML file named by `--config FILE` or `FLOTILLA_CONFIG`. Flags override the environment, the environment
+overrides the file, and the file overrides the defaults. [flotilla.toml](flotilla.toml) is a complete file with
+every option at its default.
 
-Sizes: `4096`, `64KiB`, `64MiB`, `1GiB`, `1TiB`; `64M` is `64MiB`, and `KB`, `MB`, `GB`, `TB` are powers of ten. Durations: `250ms`, `10s`, `5m`,
-`1h`. A flag that is `true|false` may stand alone, which means true. A key in TOML may be written `listen.quic = \"...\"` or under
-`[listen]`. Lists are text with commas or TOML arrays.
+An unknown key in the file is an error. An unknown variable that starts with `FLOTILLA_` causes a warning in
+the log. An empty variable counts as unset. `flotilla dev` accepts the options marked `dev`, and sets the
+others itself.
+
+Values are written as follows:
+
+* Sizes look like `4096`, `64KiB`, `64MiB`, `1GiB` or `1TiB`. `64M` means `64MiB`. `KB`, `MB`, `GB` and `TB`
+  are powers of ten.
+* Durations look like `250ms`, `10s`, `5m` or `1h`.
+* A `true|false` flag without a value means `true`.
+* Lists are comma-separated text or TOML arrays.
+* In TOML, you can write `listen.quic = \"...\"`, or put `quic` under `[listen]`.
 ";
 
 const TOML_HEAD: &str = "\
-# Every option of a node at its default, in the order of config.md, which says more about each. Options without a
-# default are commented out and show an example. Use the file with `flotilla start --config FILE`.
+# This file lists every node option with its default value. config.md describes each one in full. Options
+# without a default are commented out and show an example. Use it with `flotilla start --config FILE`.
 # Generated from node/src/options/table.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla options`.
 ";
 
-/// What the options without a default may look like.
+/// Example values for the options that have no default.
 const EXAMPLES: &[(&str, &str)] = &[
     ("node_id", "1"),
     ("advertise", "node1:7400"),
@@ -39,7 +47,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("resp.password", "a long secret"),
 ];
 
-/// The text of docs/reference/config.md.
+/// Returns the text of docs/reference/config.md.
 pub fn markdown() -> String {
     TABLE.iter().fold(HEAD.to_string(), |mut text, spec| {
         section(&mut text, spec).expect("writing to a String cannot fail");
@@ -63,7 +71,7 @@ fn section(text: &mut String, spec: &OptionSpec) -> std::fmt::Result {
     }
 }
 
-/// The text of docs/reference/flotilla.toml: a configuration file with every option.
+/// Returns the text of docs/reference/flotilla.toml, a configuration file that lists every option.
 pub fn toml() -> String {
     TABLE.iter().fold(TOML_HEAD.to_string(), |mut text, spec| {
         line(&mut text, spec).expect("writing to a String cannot fail");

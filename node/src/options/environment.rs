@@ -1,14 +1,16 @@
-//! Environment variables that look like ours. One that is mistyped has no effect, and whoever set it should hear so. Pure.
+//! Detects unknown `FLOTILLA_` environment variables. A mistyped variable has no effect, so the node logs a
+//! warning about it.
 
 use super::TABLE;
 use super::table::{edits, nearest};
 use std::ffi::OsString;
 
-/// What all our variables begin with.
+/// The prefix of all of Flotilla's environment variables.
 const PREFIX: &str = "FLOTILLA_";
-/// What the command line reads besides the table's; a test in `cli` compares.
+/// The variables, without the prefix, that the command line reads in addition to those of the option table. A
+/// test in `cli` checks this list.
 pub(crate) const OF_COMMANDS: [&str; 7] = ["CA", "CERT", "CONFIG", "ENDPOINTS", "KEY", "OUTPUT", "TIMEOUT"];
-/// What the project's own tests read.
+/// The variables, without the prefix, that the project's tests read. A name that ends in `_` is a prefix.
 const OF_TESTS: [&str; 7] = [
     "CHAOS_SEED",
     "CHAOS_SEEDS",
@@ -19,7 +21,7 @@ const OF_TESTS: [&str; 7] = [
     "THOROUGH",
 ];
 
-/// What to say of the variables that begin like ours and that nothing reads.
+/// Returns a warning for each variable that starts with `FLOTILLA_` but is never read.
 pub(crate) fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
     let texts = variables.map(|pair| {
         (
@@ -33,7 +35,7 @@ pub(crate) fn unknown_variables(variables: impl Iterator<Item = (OsString, OsStr
         .map(|(name, _)| match meant(&name) {
             Some(near) => format!("{PREFIX}{name} has no effect: did you mean {near}?"),
             None => format!(
-                "{PREFIX}{name} has no effect: docs/reference/config.md has the variables of all options"
+                "{PREFIX}{name} has no effect: docs/reference/config.md lists the variables of all options"
             ),
         })
         .collect()
@@ -49,7 +51,8 @@ fn is_known(name: &str) -> bool {
         || TABLE.iter().any(|spec| spec.env()[PREFIX.len()..] == *name)
 }
 
-/// Kubernetes sets `FLOTILLA_SERVICE_HOST`, `FLOTILLA_PORT_7400_UDP_ADDR` and the like where a service is named flotilla.
+/// Returns `true` for variables that Kubernetes sets if a service is named `flotilla`, such as
+/// `FLOTILLA_SERVICE_HOST` and `FLOTILLA_PORT_7400_UDP_ADDR`.
 fn is_of_kubernetes(name: &str, value: &str) -> bool {
     let name = format!("_{name}");
     let has_port = |rest: &str| rest.starts_with(|next: char| next.is_ascii_digit());
@@ -59,7 +62,8 @@ fn is_of_kubernetes(name: &str, value: &str) -> bool {
         || name.ends_with("_PORT") && value.contains("://")
 }
 
-/// The variable that was probably meant: few edits away, or that of the option that somebody would find who mistyped its key.
+/// Suggests the variable that the user probably meant: a command-line variable within a few edits of `name`,
+/// or else the variable of the option with the most similar key.
 fn meant(name: &str) -> Option<String> {
     let of_commands = OF_COMMANDS.iter().map(|known| (edits(name, known), *known)).min();
     let near = of_commands.filter(|(edits, _)| *edits <= 1 + name.len() / 8);

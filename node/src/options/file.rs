@@ -1,11 +1,11 @@
-//! The TOML layer: every value with the line it stands on; a key the table does not know is refused. Pure.
+//! Parses the TOML configuration file. Records the line of every value, and rejects unknown keys.
 
 use super::table::{find, nearest, nearest_table};
 use super::{ConfigError, Origin, Said, TABLE};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// All values of the file, in the file's order of keys.
+/// Returns all option values in the TOML document `text`. `path` names the file in errors and origins.
 pub(super) fn read(path: &str, text: &str) -> Result<Vec<Said>, ConfigError> {
     let file = File { path, text };
     let table = DeTable::parse(text).map_err(|error| {
@@ -72,11 +72,11 @@ impl File<'_> {
         self.error(key, at, "there is no such option".to_string(), hint)
     }
 
-    /// The value as the user would write it in a flag.
+    /// Converts a TOML value to the text that a user would pass in a flag.
     fn scalar(&self, key: &str, value: &Spanned<DeValue<'_>>) -> Result<String, ConfigError> {
         let text = match value.get_ref() {
             DeValue::String(text) => Some(text.to_string()),
-            // Decimal digits, however it was written.
+            // Convert to decimal, because TOML also allows other bases.
             DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
                 .ok()
                 .map(|number| number.to_string()),
@@ -90,20 +90,20 @@ impl File<'_> {
             self.error(
                 key,
                 at,
-                format!("a value of the wrong type: {} is expected", spec.form),
+                format!("the value has the wrong type: expected {}", spec.form),
                 String::new(),
             )
         })
     }
 
-    /// A list is the comma-separated text of its items, so no item may hold a comma itself.
+    /// Joins the items of a TOML array with commas. Rejects an item that contains a comma itself.
     fn list(&self, key: &str, items: &[Spanned<DeValue<'_>>]) -> Result<String, ConfigError> {
         let mut texts = Vec::new();
         for item in items {
             let text = self.scalar(key, item)?;
             if text.contains(',') {
                 let hint = "in keys, write the comma as bytes: hex:2c".to_string();
-                return Err(self.error(key, item.span().start, format!("`{text}` holds a comma"), hint));
+                return Err(self.error(key, item.span().start, format!("`{text}` contains a comma"), hint));
             }
             texts.push(text);
         }
@@ -111,7 +111,7 @@ impl File<'_> {
     }
 }
 
-/// Whether some option lives in the table of this name.
+/// Returns `true` if any option belongs to the TOML table `name`.
 fn is_table(name: &str) -> bool {
     TABLE
         .iter()

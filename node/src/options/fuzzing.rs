@@ -1,8 +1,9 @@
-//! The configuration file as a function of bytes; see `crate::fuzzing`.
+//! The fuzz target for the configuration file parser. See `crate::fuzzing`.
 
 use super::file;
 
-/// A configuration file: whatever stands in it is taken or refused with a line number.
+/// Parses `data` as a configuration file and returns `true` if it is accepted. Asserts that a rejection has
+/// an error message.
 pub fn config(data: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(data) else {
         return false;
@@ -16,7 +17,7 @@ pub fn config(data: &[u8]) -> bool {
     }
 }
 
-/// Configuration files.
+/// Returns sample configuration files to seed the fuzzer.
 pub fn config_seeds() -> Vec<Vec<u8>> {
     let files = [
         "",

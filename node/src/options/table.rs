@@ -1,4 +1,5 @@
-//! The one table of options. Flags, environment, TOML file, `--help`, docs/reference/config.md and docs/reference/flotilla.toml are all read from it.
+//! The table of all node options. The flags, environment variables, TOML keys, `--help`,
+//! docs/reference/config.md and docs/reference/flotilla.toml are all derived from it.
 
 use super::boundaries::RANGES_MAX;
 use super::values;
@@ -6,48 +7,53 @@ use super::{LogFormat, NodeOptions, PageAccess};
 use multiraft::NodeId;
 use transport_quic::Congestion;
 
-/// Whether an option may differ between the nodes of one process (`dev` sets those itself).
+/// Whether an option is specific to one node, or can be shared by the nodes of `flotilla dev`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Names one node: its id, addresses, directory, certificates. Not an option of `dev`.
+    /// The option is specific to one node, such as its ID, addresses, directories or certificates.
+    /// `flotilla dev` sets these options itself.
     Node,
-    /// The same for all nodes of a `dev` cluster.
+    /// The option is also accepted by `flotilla dev`, which applies it to all of its nodes.
     Any,
 }
 
-/// One option.
+/// The definition of one option.
 pub struct OptionSpec {
-    /// The TOML key; a dot separates table and key. Flag and environment name follow from it.
+    /// The TOML key, in which a dot separates the table from the key. The names of the flag and the
+    /// environment variable are derived from it.
     pub key: &'static str,
-    /// What a value looks like, for `--help` and the docs.
+    /// The placeholder for the value in `--help` and the docs, such as `SIZE`.
     pub form: &'static str,
-    /// Default as the user would write it; empty: none, and `doc` says what that means.
+    /// The default value as a user would write it. Empty if there is none, in which case `doc` describes the
+    /// behaviour.
     pub default: &'static str,
-    /// What it is for, with unit and consequences. docs/reference/flotilla.toml shows the first sentence alone.
+    /// The help text, including units and consequences. The first sentence must stand alone, because
+    /// docs/reference/flotilla.toml shows only that sentence.
     pub doc: &'static str,
-    /// Who may set it.
+    /// Whether the option is specific to one node or also accepted by `flotilla dev`.
     pub scope: Scope,
-    /// Parses and sets it; the error is the problem alone.
+    /// Parses a value and stores it in the options. The error describes only the problem, without the key or
+    /// origin.
     pub set: fn(&mut NodeOptions, &str) -> Result<(), String>,
 }
 
 impl OptionSpec {
-    /// The long flag without dashes: `listen.quic` is `listen-quic`.
+    /// Returns the long flag without its leading dashes, such as `listen-quic` for `listen.quic`.
     pub fn flag(&self) -> String {
         self.key.replace(['.', '_'], "-")
     }
 
-    /// The environment variable: `listen.quic` is `FLOTILLA_LISTEN_QUIC`.
+    /// Returns the name of the environment variable, such as `FLOTILLA_LISTEN_QUIC` for `listen.quic`.
     pub fn env(&self) -> String {
         format!("FLOTILLA_{}", self.key.replace('.', "_").to_uppercase())
     }
 
-    /// Whether its value must not be shown.
+    /// Returns `true` if the option's value must never be displayed.
     pub fn is_secret(&self) -> bool {
         self.form == SECRET
     }
 
-    /// Whether it is true or false.
+    /// Returns `true` if the option is a boolean.
     pub fn is_switch(&self) -> bool {
         self.form == SWITCH
     }
@@ -62,21 +68,21 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const TIB: u64 = 1 << 40;
 
-/// A size within bounds.
+/// Parses a size in bytes in the range `least..=most`.
 fn size(text: &str, least: u64, most: u64) -> Result<u64, String> {
     let bytes = values::size(text)?;
     if (least..=most).contains(&bytes) {
         Ok(bytes)
     } else {
         Err(format!(
-            "{text} is out of bounds: use {} to {}",
+            "{text} is out of range: use {} to {}",
             shown(least),
             shown(most)
         ))
     }
 }
 
-/// The same, or 0 for never.
+/// Parses a size in bytes in the range `least..=most`, or 0 to disable the feature.
 fn size_or_off(text: &str, least: u64, most: u64) -> Result<u64, String> {
     match values::size(text)? {
         0 => Ok(0),
@@ -100,13 +106,14 @@ fn congestion(text: &str) -> Result<Congestion, String> {
     }
 }
 
-/// All options, in the order of the docs.
+/// All options, in the order in which the documentation lists them.
 pub const TABLE: &[OptionSpec] = &[
     OptionSpec {
         key: "node_id",
         form: "N",
         default: "",
-        doc: "This node's id, 1 or more. Required. Bound to the data directory and the certificate.",
+        doc: "The ID of this node, 1 or higher. Required. It must match the data directory and the \
+             certificate.",
         scope: Scope::Node,
         set: |o, v| values::count(v, 1, u64::MAX).map(|id| o.node_id = NodeId(id)),
     },
@@ -114,7 +121,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "data_dir",
         form: "DIR",
         default: "./flotilla-data",
-        doc: "Directory of the state file, the log and what the node knows of its cluster. Belongs to this node alone; created when missing.",
+        doc: "The directory for the state file, the log and the node's record of its cluster. It is created \
+             if it is missing, and must not be shared with another node.",
         scope: Scope::Node,
         set: |o, v| nonempty(v).map(|v| o.data_dir = v.into()),
     },
@@ -122,7 +130,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "listen.quic",
         form: "ADDRESS",
         default: "0.0.0.0:7400",
-        doc: "UDP address for nodes and native clients (mutual TLS always).",
+        doc: "The UDP address for other nodes and native clients. Connections always use mutual TLS.",
         scope: Scope::Node,
         set: |o, v| values::address(v).map(|at| o.listen.quic = at),
     },
@@ -130,7 +138,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "listen.http",
         form: "ADDRESS",
         default: "127.0.0.1:7401",
-        doc: "TCP address for health, metrics and the page.",
+        doc: "The TCP address for health checks, metrics and the status page.",
         scope: Scope::Node,
         set: |o, v| values::address(v).map(|at| o.listen.http = at),
     },
@@ -138,7 +146,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "listen.resp",
         form: "ADDRESS",
         default: "127.0.0.1:6380",
-        doc: "TCP address for Redis clients; any other than loopback needs `resp.password`.",
+        doc: "The TCP address for Redis clients. Any address other than loopback requires `resp.password`.",
         scope: Scope::Node,
         set: |o, v| values::address(v).map(|at| o.listen.resp = at),
     },
@@ -146,8 +154,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "advertise",
         form: "HOST:PORT",
         default: "",
-        doc: "Where other nodes reach this node's QUIC port. Default: its entry in `initial_cluster`, else `listen.quic`. Required \
-              where neither names one address, as 0.0.0.0 does not.",
+        doc: "The address at which other nodes reach this node's QUIC port. Defaults to this node's entry \
+             in `initial_cluster`, or else to `listen.quic`. Required if there is no such entry and \
+             `listen.quic` is a wildcard address such as 0.0.0.0.",
         scope: Scope::Node,
         set: |o, v| values::host_port(v).map(|at| o.advertise = at),
     },
@@ -155,7 +164,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "labels",
         form: "NAME=VALUE,...",
         default: "",
-        doc: "Labels of this node, 16 at most. `zone` says which nodes fail together (a rack, a room): replicas are spread over zones.",
+        doc: "Up to 16 labels for this node. The label `zone` identifies nodes that can fail together, such \
+             as those in one rack or room. Replicas are spread across zones.",
         scope: Scope::Node,
         set: |o, v| values::labels(v).map(|labels| o.labels = labels),
     },
@@ -163,9 +173,10 @@ pub const TABLE: &[OptionSpec] = &[
         key: "join",
         form: "HOST:PORT,...",
         default: "",
-        doc: "Addresses of nodes of the cluster to join. A node with a new data directory joins there; one that belongs to the \
-              cluster looks there for nodes that have moved. The list may name this node, too, so that all can be started alike \
-              before `flotilla init`.",
+        doc: "The addresses of nodes in the cluster to join. A node with a new data directory joins through \
+             them. A node that is already a member uses them to find nodes whose addresses have changed. \
+             The list may include this node, so that all nodes can be started with the same list before \
+             `flotilla init`.",
         scope: Scope::Node,
         set: |o, v| values::endpoints(v).map(|nodes| o.join = nodes),
     },
@@ -173,8 +184,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "initial_cluster",
         form: "N=HOST:PORT,...",
         default: "",
-        doc: "All nodes of a new cluster, this one included, the same list on each. The cluster begins as soon as most of them run. \
-              Only read when the data directory is new. Without it a node joins (`join`), or waits for `flotilla init`.",
+        doc: "All nodes of a new cluster, including this one. Use the same list on every node. The cluster \
+             starts as soon as a majority of them is running. Only used when the data directory is new. \
+             Without this option, the node joins a cluster (see `join`) or waits for `flotilla init`.",
         scope: Scope::Node,
         set: |o, v| values::members(v).map(|members| o.initial_cluster = members),
     },
@@ -182,8 +194,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "ranges",
         form: "N",
         default: "16",
-        doc: "Ranges of a new cluster, 1 to 4096. They divide the two-hex-digit prefixes 00..ff (beyond 256 ranges the \
-              four-digit ones) evenly. Only read when the data directory is new; must be the same on all nodes.",
+        doc: "The number of ranges in a new cluster, from 1 to 4096. The ranges evenly divide the two-digit \
+             hexadecimal key prefixes 00 to ff, or the four-digit prefixes if there are more than 256 \
+             ranges. Only used when the data directory is new, and must be the same on all nodes.",
         scope: Scope::Any,
         set: |o, v| values::count(v, 1, RANGES_MAX as u64).map(|n| o.ranges = n as usize),
     },
@@ -191,7 +204,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "split_keys",
         form: "KEY,...",
         default: "",
-        doc: "First keys of the ranges of a new cluster instead of `ranges`, at most 4095. `hex:00ff` writes any bytes.",
+        doc: "Up to 4095 keys at which to split the ranges of a new cluster, as an alternative to `ranges`. \
+             Write arbitrary bytes as `hex:00ff`.",
         scope: Scope::Any,
         set: |o, v| values::keys(v).map(|keys| o.split_keys = keys),
     },
@@ -199,9 +213,11 @@ pub const TABLE: &[OptionSpec] = &[
         key: "split.bytes",
         form: SIZE,
         default: "256MiB",
-        doc: "A range whose keys and values take more than this is split by itself; 0: never. The parts have half as much. Smaller \
-              ranges are copied to another node sooner, larger ones are fewer. Give all nodes the same: the leader's counts. A new \
-              cluster splits the range that holds most of its data earlier, so that all nodes get work; docs/operations.md.",
+        doc: "The size of keys and values above which a range is split automatically, or 0 to never split \
+             by size. Each part gets half of the data. Smaller ranges are faster to copy to another node, \
+             and larger ones keep the number of ranges low. Use the same value on all nodes, because the \
+             value on the range's leader applies. A new cluster splits the range that holds most of its \
+             data earlier, so that all nodes get work. See docs/operating/ranges.md.",
         scope: Scope::Any,
         set: |o, v| size_or_off(v, MIB, TIB).map(|n| o.split.bytes = n),
     },
@@ -209,8 +225,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "split.requests",
         form: "N",
         default: "20000",
-        doc: "A range that takes more requests per second than this for ten seconds is split by itself; 0: never. It is cut where its \
-              requests fall into halves, and another node is asked to lead one. `flotilla range hot` says why a range is not split.",
+        doc: "The requests per second above which a range is split automatically, or 0 to never split by \
+             load. The rate must last for ten seconds. The split key divides the requests in half, and \
+             another node is asked to lead one part. `flotilla range hot` shows why a range is not split.",
         scope: Scope::Any,
         set: |o, v| values::count(v, 0, u64::from(u32::MAX)).map(|n| o.split.requests = n),
     },
@@ -218,7 +235,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "certs.ca",
         form: "FILE",
         default: "./certs/ca.crt",
-        doc: "PEM certificate of the cluster's CA (`flotilla cert ca`).",
+        doc: "The PEM certificate of the cluster's CA, as created by `flotilla cert ca`.",
         scope: Scope::Node,
         set: |o, v| nonempty(v).map(|v| o.certs.ca = v.into()),
     },
@@ -226,7 +243,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "certs.cert",
         form: "FILE",
         default: "",
-        doc: "PEM certificate of this node (`flotilla cert node`). Default: ./certs/node-<node_id>.crt.",
+        doc: "The PEM certificate of this node, as created by `flotilla cert node`. Defaults to \
+             `./certs/node-<node_id>.crt`.",
         scope: Scope::Node,
         set: |o, v| nonempty(v).map(|v| o.certs.cert = v.into()),
     },
@@ -234,7 +252,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "certs.key",
         form: "FILE",
         default: "",
-        doc: "PEM private key of this node. Default: ./certs/node-<node_id>.key.",
+        doc: "The PEM private key of this node. Defaults to `./certs/node-<node_id>.key`.",
         scope: Scope::Node,
         set: |o, v| nonempty(v).map(|v| o.certs.key = v.into()),
     },
@@ -242,8 +260,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "workers",
         form: "N",
         default: "1",
-        doc: "Workers; each owns a share of the groups. A single one runs on the thread of the network, which is faster on a few cores; two \
-              or more have threads of their own. More than the cores helps nobody.",
+        doc: "The number of workers, each of which runs a share of the Raft groups. A single worker runs on \
+             the network thread, which is faster on machines with few cores. Two or more workers each get \
+             their own thread. There is no benefit in having more workers than cores.",
         scope: Scope::Any,
         set: |o, v| values::count(v, 1, 64).map(|n| o.workers = n as usize),
     },
@@ -251,8 +270,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.log_dir",
         form: "DIR",
         default: "",
-        doc: "Directory of the file `log`, if not `data_dir`: on a device of its own, checkpoints do not delay writes. Belongs to this \
-              node alone; created when missing. To change it, stop the node and move the file.",
+        doc: "The directory for the file `log`, if it should not be in `data_dir`. With the log on its own \
+             device, checkpoints do not delay writes. The directory is created if it is missing, and must \
+             not be shared with another node. To change it, stop the node and move the file.",
         scope: Scope::Node,
         set: |o, v| nonempty(v).map(|v| o.storage.log_dir = Some(v.into())),
     },
@@ -260,9 +280,10 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.ring_bytes",
         form: SIZE,
         default: "1GiB",
-        doc: "Size of the log, allocated at the first start. A change takes effect at the first start at which the log fills no more \
-              than half of the new size. An eighth of it bounds one write (MSET, batch), so give all nodes the same: a node whose \
-              ring is too small for an entry stays behind.",
+        doc: "The size of the log file, which is allocated at the first start. A change takes effect at the \
+             first start at which the log's contents fit into half of the new size. A single write (MSET or \
+             a batch) is limited to an eighth of this size. Use the same value on all nodes, because a node \
+             whose log is too small for an entry cannot catch up.",
         scope: Scope::Any,
         set: |o, v| size(v, 16 * MIB, TIB).map(|n| o.storage.ring_bytes = n),
     },
@@ -270,9 +291,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.memtable_bytes",
         form: SIZE,
         default: "128MiB",
-        doc: "Applied writes kept in memory before a checkpoint writes them to the state file. A larger value means fewer checkpoints \
-              and merges. Under load the node takes up to three times as much memory, and it keeps about 0.7 times as much disk \
-              space in reserve.",
+        doc: "The amount of applied writes to keep in memory before a checkpoint writes them to the state \
+             file. A larger value means fewer checkpoints and merges. Under load, the node uses up to three \
+             times this much memory. It also reserves about 0.7 times this much disk space.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, 64 * 1024 * MIB).map(|n| o.storage.memtable_bytes = n),
     },
@@ -280,9 +301,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.cache_bytes",
         form: SIZE,
         default: "256MiB",
-        doc: "Memory for reading the state file. Filters and indexes take 1.5 bytes for each key and 0.3 % of the data, and the rest \
-              caches blocks. Blocks always get at least a quarter, so the node exceeds this size if filters and indexes need more \
-              than three quarters of it.",
+        doc: "The amount of memory for reading the state file. Filters and indexes use 1.5 bytes per key \
+             plus 0.3 % of the data size, and the rest caches blocks. Blocks always get at least a quarter, \
+             so the node exceeds this size if filters and indexes need more than three quarters of it.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, TIB).map(|n| o.storage.cache_bytes = n),
     },
@@ -290,9 +311,11 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.kept_log_bytes",
         form: SIZE,
         default: "128MiB",
-        doc: "Log of each range that is kept for nodes which are down or slow; 0: everything. It comes on top of what this node needs \
-              itself, and takes disk space. A node that needs more than is kept gets a snapshot of the range, so it should be more \
-              than is written to a range while a snapshot travels. No log is kept while disk space is short. docs/operations.md.",
+        doc: "The amount of each range's log to keep for nodes that are down or slow, or 0 for no limit. \
+             This is in addition to the log that this node needs itself, and uses disk space. A node that \
+             is further behind receives a snapshot of the range, so the value should exceed the amount \
+             written to a range during a snapshot transfer. No extra log is kept while disk space is short. \
+             See docs/operating/sizing.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, 1024 * TIB).map(|n| o.storage.kept_log_bytes = n),
     },
@@ -300,9 +323,10 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.scrub_rate",
         form: SIZE,
         default: "4MiB",
-        doc: "Bytes per second that the scrubber reads at most; 0: off. While the node runs, it compares everything in the state \
-              file and the log with its checksums, and ends the node with code 71 when something is damaged. Without it, damage in what \
-              nobody reads goes unnoticed. docs/operations.md.",
+        doc: "The maximum bytes per second that the scrubber reads, or 0 to disable it. The scrubber \
+             verifies all checksums in the state file and the log while the node runs. If it finds \
+             corruption, the node exits with code 71. Without the scrubber, corruption in data that is \
+             never read goes undetected. See docs/operating/disks.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, TIB).map(|n| o.storage.scrub_rate = n),
     },
@@ -310,7 +334,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.scrub_interval",
         form: TIME,
         default: "24h",
-        doc: "From the beginning of one pass of the scrubber to the next; a pass that takes longer is followed at once.",
+        doc: "The time from the start of one scrubber pass to the start of the next. If a pass takes \
+             longer, the next one starts immediately.",
         scope: Scope::Any,
         set: |o, v| values::some_time(v).map(|d| o.storage.scrub_interval = d),
     },
@@ -318,9 +343,10 @@ pub const TABLE: &[OptionSpec] = &[
         key: "audit.rate",
         form: SIZE,
         default: "4MiB",
-        doc: "Bytes per second that audits of the ranges led by this node read at most, on each node; 0: it begins none. In an audit \
-              the replicas of a range compare checksums of their states, and one that differs from most others is barred. \
-              docs/operations.md.",
+        doc: "The maximum bytes per second that audits started by this node read on each node, or 0 to \
+             start none. A node audits the ranges that it leads. In an audit, the replicas of a range \
+             compare checksums of their state, and a replica that differs from the majority is quarantined \
+             (`barred`). See docs/operating/audits.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, TIB).map(|n| o.audit.rate = n),
     },
@@ -328,7 +354,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "audit.interval",
         form: TIME,
         default: "24h",
-        doc: "From the end of a range's audit to the beginning of the next one.",
+        doc: "The time from the end of a range's audit to the start of its next audit.",
         scope: Scope::Any,
         set: |o, v| values::some_time(v).map(|d| o.audit.interval = d),
     },
@@ -336,8 +362,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "placement.dead_after",
         form: TIME,
         default: "5m",
-        doc: "A node that nobody hears for so long counts as lost: its replicas are replaced on other nodes. What counts is the option \
-              of the node that leads the meta group. docs/operations.md.",
+        doc: "How long a node can be unreachable before its replicas are replaced on other nodes. The value \
+             on the leader of the meta group applies. See docs/operating/nodes.md.",
         scope: Scope::Any,
         set: |o, v| values::some_time(v).map(|d| o.placement.dead_after = d),
     },
@@ -345,9 +371,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "resp.password",
         form: SECRET,
         default: "",
-        doc: "Password of the user `default` for Redis clients (AUTH). Prefer the file or environment: flags are \
-              visible in the process list. A line break at its end is part of the password, and the node warns about it. \
-              Default: none is asked for.",
+        doc: "The password that Redis clients send with AUTH for the user `default`. Set it in the file or \
+             the environment, because flags are visible in the process list. A trailing line break is part \
+             of the password, and the node warns about it. By default, no password is required.",
         scope: Scope::Any,
         set: |o, v| nonempty(v).map(|v| o.resp.password = Some(v.to_string())),
     },
@@ -355,7 +381,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "resp.allow_flush",
         form: SWITCH,
         default: "false",
-        doc: "Whether FLUSHALL and FLUSHDB may delete everything. `dev` turns it on.",
+        doc: "Allow FLUSHALL and FLUSHDB, which delete all keys. `flotilla dev` allows them by default.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.resp.allow_flush = on),
     },
@@ -363,7 +389,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "resp.connections_max",
         form: "N",
         default: "10000",
-        doc: "Redis connections accepted at a time; more are refused with an error.",
+        doc: "The maximum number of concurrent Redis connections. Further connections are rejected with an \
+             error.",
         scope: Scope::Any,
         set: |o, v| values::count(v, 1, 1_000_000).map(|n| o.resp.connections_max = n as usize),
     },
@@ -371,7 +398,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "limits.key_bytes_max",
         form: SIZE,
         default: "4KiB",
-        doc: "Longest key accepted, over any protocol; at most 64KiB.",
+        doc: "The maximum key size for all protocols, up to 64KiB.",
         scope: Scope::Any,
         set: |o, v| size(v, 16, 64 * KIB).map(|n| o.limits.key_bytes_max = n as usize),
     },
@@ -379,7 +406,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "limits.value_bytes_max",
         form: SIZE,
         default: "1MiB",
-        doc: "Largest value accepted, over any protocol; at most 8MiB.",
+        doc: "The maximum value size for all protocols, up to 8MiB.",
         scope: Scope::Any,
         set: |o, v| size(v, 16, 8 * MIB).map(|n| o.limits.value_bytes_max = n as usize),
     },
@@ -387,7 +414,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "limits.request_timeout",
         form: TIME,
         default: "5s",
-        doc: "How long a request from a Redis client may take before it is given up.",
+        doc: "The timeout for a request from a Redis client.",
         scope: Scope::Any,
         set: |o, v| values::duration(v).map(|d| o.limits.request_timeout = d),
     },
@@ -395,7 +422,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "raft.election_timeout_min",
         form: TIME,
         default: "300ms",
-        doc: "Shortest silence of a leader after which a replica campaigns; the actual one is drawn at random.",
+        doc: "The minimum time without contact from the leader before a replica starts an election. The \
+             actual timeout is chosen at random between the minimum and the maximum.",
         scope: Scope::Any,
         set: |o, v| values::duration(v).map(|d| o.raft.election_timeout_min = d),
     },
@@ -403,7 +431,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "raft.election_timeout_max",
         form: TIME,
         default: "600ms",
-        doc: "Longest such silence of a leader. At least 1.5 times the shortest, or replicas campaign at the same time.",
+        doc: "The maximum time without contact from the leader before a replica starts an election. Must be \
+             at least 1.5 times `raft.election_timeout_min`, so that replicas rarely start elections at the \
+             same time.",
         scope: Scope::Any,
         set: |o, v| values::duration(v).map(|d| o.raft.election_timeout_max = d),
     },
@@ -411,7 +441,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "raft.heartbeat",
         form: TIME,
         default: "100ms",
-        doc: "Interval between a leader's beats. At most half the shortest election timeout.",
+        doc: "The interval between a leader's heartbeats. Must be at most half of \
+             `raft.election_timeout_min`.",
         scope: Scope::Any,
         set: |o, v| values::duration(v).map(|d| o.raft.heartbeat = d),
     },
@@ -419,8 +450,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "raft.rest",
         form: SWITCH,
         default: "true",
-        doc: "Whether groups without work fall silent. Nodes then tell each other once per heartbeat that they are there, for all \
-              their groups. Takes effect between nodes that agree.",
+        doc: "Quiesce idle Raft groups, so that they send no heartbeats of their own. Nodes then exchange \
+             one message per heartbeat interval for all of their groups. Only takes effect between nodes \
+             that both enable it.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.raft.rest = on),
     },
@@ -428,9 +460,10 @@ pub const TABLE: &[OptionSpec] = &[
         key: "raft.lease",
         form: SWITCH,
         default: "true",
-        doc: "Whether leaders answer reads without asking the others, while a majority has promised to follow nobody else. This \
-              assumes that clocks run at the same speed to 1 in 10. Without it each read waits for a round trip to a majority \
-              (docs/concepts/guarantees.md).",
+        doc: "Let leaders serve reads under a lease, without contacting other replicas. A leader holds a \
+             lease while a majority has promised not to follow another leader. This assumes that clock \
+             rates differ by at most 10 %. Without leases, each read waits for a round trip to a majority. \
+             See docs/concepts/guarantees.md.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.raft.lease = on),
     },
@@ -438,8 +471,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "network.congestion",
         form: "cubic|bbr",
         default: "cubic",
-        doc: "How the sending rate between nodes follows losses. `bbr` helps on long lines that lose packets, and costs \
-              throughput on good ones.",
+        doc: "The congestion control algorithm for connections between nodes. `bbr` helps on long-distance \
+             links that lose packets, but reduces throughput on good links.",
         scope: Scope::Any,
         set: |o, v| congestion(v).map(|how| o.network.congestion = how),
     },
@@ -447,7 +480,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "network.bulk_rate",
         form: SIZE,
         default: "100MB",
-        doc: "Bytes per second that all snapshots sent by this node may take together. Leave the link room for the rest.",
+        doc: "The maximum total bytes per second at which this node sends snapshots. Leave enough bandwidth \
+             for other traffic.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, TIB).map(|n| o.network.bulk_bytes_per_second = n),
     },
@@ -455,7 +489,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.level",
         form: "FILTER",
         default: "info",
-        doc: "error, warn, info, debug, trace, or per module: info,transport_quic=debug. `flotilla node log-level` changes it while the node runs.",
+        doc: "The log level: error, warn, info, debug or trace. Levels can be set per module, as in \
+             `info,transport_quic=debug`. `flotilla node log-level` changes the level of a running node.",
         scope: Scope::Any,
         set: |o, v| values::log_filter(v).map(|filter| o.log.level = filter),
     },
@@ -463,7 +498,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.format",
         form: "text|json",
         default: "text",
-        doc: "How log lines look (on stderr).",
+        doc: "The format of the log lines, which are written to stderr.",
         scope: Scope::Any,
         set: |o, v| log_format(v).map(|format| o.log.format = format),
     },
@@ -471,7 +506,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.slow",
         form: TIME,
         default: "100ms",
-        doc: "Requests that take so long go into the slow log; 0s: none does. `flotilla slow` and SLOWLOG show the last 128 of each node, its log one a second.",
+        doc: "The duration at which a request is recorded in the slow log, or 0s to record none. `flotilla \
+             slow` and SLOWLOG show the last 128 slow requests of each node. The node also logs at most one \
+             per second.",
         scope: Scope::Any,
         set: |o, v| values::duration(v).map(|time| o.log.slow = time),
     },
@@ -479,7 +516,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "log.keys",
         form: SWITCH,
         default: "true",
-        doc: "Show the first 48 bytes of hot keys and of the keys of slow requests, in the log and on the page. Values are never shown.",
+        doc: "Show the first 48 bytes of hot keys and of the keys of slow requests in the log and on the \
+             status page. Values are never shown.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|is_on| o.log.keys = is_on),
     },
@@ -487,7 +525,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "page.access",
         form: "loopback|any|none",
         default: "loopback",
-        doc: "Who gets the page at /ui/ of `listen.http`. It has no password, and shows the keys at which ranges begin. A proxy on the node's machine counts as loopback.",
+        doc: "The clients that may open the status page at /ui/ on `listen.http`. The page has no password \
+             and shows the start keys of the ranges. A proxy on the node's machine counts as loopback.",
         scope: Scope::Any,
         set: |o, v| page_access(v).map(|access| o.page = access),
     },
@@ -518,12 +557,13 @@ fn nonempty(text: &str) -> Result<&str, String> {
     }
 }
 
-/// The option with this TOML key.
+/// Returns the option whose TOML key is `key`, if there is one.
 pub fn find(key: &str) -> Option<&'static OptionSpec> {
     TABLE.iter().find(|spec| spec.key == key)
 }
 
-/// The key a user most likely meant: few edits away, or the same last word.
+/// Suggests the key that the user probably meant: one within a few edits of `wrong`, or one with the same
+/// last component.
 pub fn nearest(wrong: &str) -> Option<&'static str> {
     let wrong = wrong.to_lowercase().replace('-', "_");
     let last = |key: &str| key.rsplit('.').next().map(str::to_string);
@@ -547,7 +587,7 @@ pub fn nearest(wrong: &str) -> Option<&'static str> {
         })
 }
 
-/// The table a user most likely meant: few edits away.
+/// Suggests the TOML table that the user probably meant, if one is within a few edits of `wrong`.
 pub fn nearest_table(wrong: &str) -> Option<&'static str> {
     let wrong = wrong.to_lowercase();
     let tables = TABLE.iter().filter_map(|spec| spec.key.split_once('.'));
@@ -557,7 +597,7 @@ pub fn nearest_table(wrong: &str) -> Option<&'static str> {
         .map(|(_, table)| table)
 }
 
-/// Levenshtein's distance.
+/// Returns the Levenshtein distance between `a` and `b`, in bytes.
 pub(super) fn edits(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {

@@ -1,4 +1,4 @@
-//! Precedence, errors and the generated documentation.
+//! Tests the precedence of the configuration layers, the error messages, and the generated documentation.
 
 use super::*;
 
@@ -174,7 +174,7 @@ fn toml_errors_and_wrong_types_name_the_line() {
     assert!(
         refused("workers = 1.5\n")
             .0
-            .contains("(f.toml:1): a value of the wrong type")
+            .contains("(f.toml:1): the value has the wrong type")
     );
     assert!(refused("split_keys = [\"a,b\"]\n").1.contains("hex:2c"));
 }
@@ -184,7 +184,7 @@ fn an_empty_password_is_told_apart_from_none() {
     let (text, hint) = refused("[resp]\npassword = \"\"\n");
     assert_eq!(
         text,
-        "resp.password (f.toml:2): it is empty: write one, or leave this option out"
+        "resp.password (f.toml:2): the value is empty: set one, or omit this option"
     );
     assert!(hint.starts_with("SECRET: "), "{hint}");
 }
@@ -196,7 +196,7 @@ fn split_keys_obey_the_limits_of_keys() {
     let (text, hint) = refused(&format!("split_keys = \"{}\"\n{limit}", "k".repeat(17)));
     assert_eq!(
         text,
-        "split_keys (f.toml:1): a key of 17 bytes, but keys have at most 16"
+        "split_keys (f.toml:1): a key has 17 bytes, but the limit is 16 bytes"
     );
     assert!(hint.contains("limits.key_bytes_max"), "{hint}");
     let many: Vec<String> = (0..4096).map(|i| format!("k{i:04}")).collect();
@@ -308,10 +308,11 @@ fn dev_nodes_share_a_host_and_differ_in_ports() {
     assert_eq!((third.advertise.as_str(), dev.all().len()), ("127.0.0.1:7420", 3));
 }
 
-/// The stored page is what the table makes; with `UPDATE_GOLDENFILES` it is written first.
+/// Asserts that the file `name` under `docs/reference/` equals `made`, and returns its text. If `UPDATE_GOLDENFILES` is
+/// set, writes the file first.
 fn stored(name: &str, made: &str) -> String {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("../docs")
+        .join("../docs/reference")
         .join(name);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, made).expect("docs can be written");
@@ -319,7 +320,7 @@ fn stored(name: &str, made: &str) -> String {
     let stored = std::fs::read_to_string(&path).expect("it is in docs/");
     assert_eq!(
         stored, made,
-        "run with UPDATE_GOLDENFILES=1 and commit docs/{name}"
+        "run with UPDATE_GOLDENFILES=1 and commit docs/reference/{name}"
     );
     stored
 }
@@ -342,7 +343,7 @@ fn the_complete_configuration_file_is_generated_and_says_the_defaults() {
     for line in text.lines() {
         assert!(
             line.len() <= 120,
-            "the first sentence of an option's text stands in one line: {line}"
+            "the first sentence of an option's doc must fit on one line: {line}"
         );
     }
 }

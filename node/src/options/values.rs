@@ -1,5 +1,7 @@
-//! From text to typed option values: sizes, durations, addresses, member lists, key lists. Pure.
-//! An error here is the problem alone; `options` adds the key and where the text came from.
+//! Parses option values: sizes, durations, addresses, member lists and key lists.
+//!
+//! An error from this module describes only the problem. The `options` module adds the option's key and the
+//! source of the value.
 
 use crate::meta::limits::{LABELS_MAX, WORD_BYTES_MAX};
 use bytes::Bytes;
@@ -9,7 +11,8 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A letter alone is a power of 1024, as in systemd's units, Java's flags and most other tools.
+/// The units of sizes and their factors. A single letter is a power of 1024, as in systemd units, Java flags
+/// and most other tools.
 const SIZE_UNITS: [(&str, u64); 18] = [
     ("", 1),
     ("B", 1),
@@ -39,7 +42,7 @@ const TIME_UNITS: [(&str, u64); 5] = [
     ("h", 3_600_000_000),
 ];
 
-/// A whole number in this span, both ends included.
+/// Parses a whole number in the range `least..=most`.
 pub fn count(text: &str, least: u64, most: u64) -> Result<u64, String> {
     let number: u64 = text
         .trim()
@@ -48,16 +51,16 @@ pub fn count(text: &str, least: u64, most: u64) -> Result<u64, String> {
     if (least..=most).contains(&number) {
         Ok(number)
     } else {
-        Err(format!("{number} is out of bounds: use {least} to {most}"))
+        Err(format!("{number} is out of range: use {least} to {most}"))
     }
 }
 
-/// A number of bytes: `64MiB`, `512M`, `1 GB`, `4096`.
+/// Parses a size in bytes, such as `64MiB`, `512M`, `1 GB` or `4096`.
 pub fn size(text: &str) -> Result<u64, String> {
     scaled(text, &SIZE_UNITS).ok_or_else(|| format!("`{text}` is not a size: write it like 64MiB or 4096"))
 }
 
-/// A duration: `250ms`, `10s`, `5m`. A unit is required.
+/// Parses a duration, such as `250ms`, `10s` or `5m`. The unit is required.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let micros = scaled(text, &TIME_UNITS);
     micros
@@ -65,11 +68,11 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a duration: write it like 250ms, 10s or 5m"))
 }
 
-/// A duration that is not 0.
+/// Parses a duration that must be greater than zero.
 pub fn some_time(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(format!(
-            "`{text}` is no time at all: write it like 250ms, 10s or 5m"
+            "`{text}` is zero: use a duration such as 250ms, 10s or 5m"
         )),
         some => Ok(some),
     }
@@ -85,7 +88,7 @@ fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(*factor)
 }
 
-/// `true` or `false` (also `on`/`off`, `yes`/`no`, `1`/`0`), in letters of any size.
+/// Parses `true` or `false`, ignoring case. Also accepts `on`/`off`, `yes`/`no` and `1`/`0`.
 pub fn switch(text: &str) -> Result<bool, String> {
     match &*text.trim().to_ascii_lowercase() {
         "true" | "on" | "1" | "yes" => Ok(true),
@@ -94,8 +97,9 @@ pub fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Levels, alone or per module: `info`, `warn,transport_quic=debug`. A word alone must be a level: a mistyped one
-/// would be taken for a module and silence everything.
+/// Parses a log filter of global or per-module levels, such as `info` or `warn,transport_quic=debug`. A bare
+/// word must be a level, because `tracing` would read a mistyped level as a module name and disable all other
+/// logging.
 pub fn log_filter(text: &str) -> Result<String, String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
     let is_level = |word: &str| LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
@@ -104,21 +108,21 @@ pub fn log_filter(text: &str) -> Result<String, String> {
         .iter()
         .find(|part| !is_level(part.rsplit('=').next().unwrap_or(part)))
     {
-        None => Ok(parts.join(",")), // tracing would take a blank for a part of the name
+        None => Ok(parts.join(",")), // `tracing` would treat spaces as part of a module name
         Some(bad) => Err(format!(
             "`{bad}` is not a level: use error, warn, info, debug, trace or off, or module=level"
         )),
     }
 }
 
-/// A socket address to listen on: `127.0.0.1:7400`, `[::1]:7400`.
+/// Parses a socket address to listen on, such as `127.0.0.1:7400` or `[::1]:7400`.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
     text.trim()
         .parse()
         .map_err(|_| format!("`{text}` is not an address to listen on: write it like 127.0.0.1:7400"))
 }
 
-/// `host:port` as others reach it; a name is allowed.
+/// Parses the `host:port` at which other nodes reach a node. The host may be a name.
 pub fn host_port(text: &str) -> Result<String, String> {
     let text = text.trim();
     let sound = text.rsplit_once(':').is_some_and(|(host, port)| {
@@ -133,7 +137,7 @@ pub fn host_port(text: &str) -> Result<String, String> {
     }
 }
 
-/// `1=host:port,2=host:port,...`, in order of node id.
+/// Parses `1=host:port,2=host:port,...` and returns the members sorted by node ID.
 pub fn members(text: &str) -> Result<Vec<(NodeId, String)>, String> {
     let mut members = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -152,19 +156,19 @@ pub fn members(text: &str) -> Result<Vec<(NodeId, String)>, String> {
             ));
         }
         if members.insert(node, at).is_some() {
-            return Err(format!("node {} is named twice", node.0));
+            return Err(format!("node {} is listed twice", node.0));
         }
     }
     Ok(members.into_iter().collect())
 }
 
-/// `host:port,host:port,...`.
+/// Parses a list of the form `host:port,host:port,...`.
 pub fn endpoints(text: &str) -> Result<Vec<String>, String> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     parts.map(host_port).collect()
 }
 
-/// Labels, `name=value` each.
+/// Parses a comma-separated list of `name=value` labels.
 pub fn labels(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut labels = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -175,24 +179,29 @@ pub fn labels(text: &str) -> Result<BTreeMap<String, String>, String> {
             .filter(|(name, value)| !name.is_empty() && !value.is_empty())
             .ok_or_else(|| format!("`{part}` is not a label: write it like zone=a"))?;
         if name.len().max(value.len()) > WORD_BYTES_MAX {
-            return Err(format!("`{part}` is too long: {WORD_BYTES_MAX} bytes at most"));
+            return Err(format!(
+                "`{part}` is too long: the limit for a name or value is {WORD_BYTES_MAX} bytes"
+            ));
         }
         if labels.insert(name.to_owned(), value.to_owned()).is_some() {
             return Err(format!("label {name} is given twice"));
         }
     }
     if labels.len() > LABELS_MAX {
-        return Err(format!("{} labels: {LABELS_MAX} at most", labels.len()));
+        return Err(format!(
+            "too many labels: {}, but the limit is {LABELS_MAX}",
+            labels.len()
+        ));
     }
     Ok(labels)
 }
 
-/// A comma-separated list of keys; see [`key`].
+/// Parses a comma-separated list of keys, each as in [`key`].
 pub fn keys(text: &str) -> Result<Vec<Bytes>, String> {
     text.split(',').filter(|part| !part.is_empty()).map(key).collect()
 }
 
-/// One key: its UTF-8 text, or `hex:00ff` for any bytes.
+/// Parses one key, which is either UTF-8 text or arbitrary bytes in the form `hex:00ff`.
 pub fn key(text: &str) -> Result<Bytes, String> {
     match text.strip_prefix("hex:") {
         Some(digits) => unhex(digits).ok_or_else(|| format!("`{text}` is not pairs of hexadecimal digits")),
@@ -200,7 +209,7 @@ pub fn key(text: &str) -> Result<Bytes, String> {
     }
 }
 
-/// Bytes from pairs of hexadecimal digits.
+/// Decodes pairs of hexadecimal digits. Returns `None` if `digits` contains anything else.
 pub fn unhex(digits: &str) -> Option<Bytes> {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair: &[u8]| match pair {
@@ -213,7 +222,7 @@ pub fn unhex(digits: &str) -> Option<Bytes> {
     pairs.map(byte).collect()
 }
 
-/// Lower-case hexadecimal digits of these bytes.
+/// Encodes `bytes` as lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes
         .iter()

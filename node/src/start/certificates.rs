@@ -1,5 +1,5 @@
-//! Certificates of a running node: puts new ones to use, and tells metrics and log when they end. Reading and checking
-//! files is `trust`'s business, renewing links the transport's.
+//! Reloads the certificates of a running node, and reports their expiry in the metrics and the log. The `tls`
+//! module reads and validates the files, and the transport renews the connections.
 
 use crate::exit::Failure;
 use crate::telemetry::metrics::Metrics;
@@ -8,10 +8,11 @@ use rustls::pki_types::CertificateDer;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use transport_quic::{Credentials, Transport};
 
-/// The log warns when a certificate ends within this time.
+/// The node logs a warning if a certificate expires within this time.
 const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Uses what was read, unless it could not be read or used: then everything stays as it was.
+/// Switches the transport to the credentials in `read`. If they could not be loaded or are unusable, logs an
+/// error and keeps the old ones.
 pub(crate) fn reload(transport: &Transport, metrics: &Metrics, read: Result<Credentials, Failure>) {
     let used = read
         .map_err(|failure| failure.to_string())
@@ -23,16 +24,16 @@ pub(crate) fn reload(transport: &Transport, metrics: &Metrics, read: Result<Cred
         Ok(credentials) => {
             metrics.tls.reloads_ok.inc();
             note_expiry(metrics, &credentials);
-            tracing::info!("the certificates were read again; links are dialed anew with them");
+            tracing::info!("reloaded the certificates; reconnecting to other nodes with them");
         }
         Err(error) => {
             metrics.tls.reloads_failed.inc();
-            tracing::error!(%error, "the certificates could not be read again; the old ones stay in use");
+            tracing::error!(%error, "cannot reload the certificates; the old ones stay in use");
         }
     }
 }
 
-/// Tells until when the certificates are valid.
+/// Records the expiry times of the node and CA certificates in the metrics, and warns if one expires soon.
 pub(crate) fn note_expiry(metrics: &Metrics, credentials: &Credentials) {
     let tls = &metrics.tls;
     let own = [

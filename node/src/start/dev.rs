@@ -1,8 +1,10 @@
-//! `flotilla dev`: a whole cluster in one process. Makes what is missing, waits for leaders, says how to use it.
+//! Implements `flotilla dev`, which runs a whole cluster in one process. Creates any missing certificates,
+//! waits until all groups have leaders, and prints how to connect.
 
 use crate::cluster::cluster_file::ClusterFile;
 use crate::exit::{Code, Failure};
 use crate::options::{DEV, DevOptions, NodeOptions};
+use crate::placement::words::counted;
 use crate::start::node::Node;
 use crate::start::plan::Plan;
 use crate::start::ports::Listeners;
@@ -14,18 +16,19 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long to wait for leaders before saying that something is wrong.
+/// How long to wait for all groups to elect leaders before failing.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often to look for them.
+/// The polling interval while waiting for leaders.
 const LOOK: Duration = Duration::from_millis(2);
-/// Largest ring, memtables and cache of each node: several share one machine.
+/// Upper limits for each node's log ring, memtables and cache, because the nodes share one machine.
 const RING_BYTES_MAX: u64 = 256 << 20;
 const MEMTABLE_BYTES_MAX: u64 = 32 << 20;
 const CACHE_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of the ring prepared at a time: a first start should be quick.
+/// The maximum bytes of the log ring to prepare at a time. Kept small so that the first start is fast.
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 
-/// Runs a cluster until SIGINT or SIGTERM, then stops it cleanly. A second signal ends the process at once.
+/// Runs a development cluster until SIGINT or SIGTERM, then shuts it down cleanly. A second signal exits the
+/// process immediately.
 pub fn run_dev(mut options: DevOptions) -> Result<(), Failure> {
     let started = Instant::now();
     start_logging(&options.shared.log)?;
@@ -53,7 +56,7 @@ pub fn run_dev(mut options: DevOptions) -> Result<(), Failure> {
     cluster.stop().and(ended)
 }
 
-/// On stdout, whose reader may have gone away: the cluster runs on.
+/// Writes `text` to stdout. Ignores errors, so that the cluster keeps running if stdout is closed.
 fn say(text: &str) {
     let mut stdout = io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
@@ -65,7 +68,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Takes all ports first, then makes certificates, then starts the nodes.
+    /// Starts the cluster. Binds the TCP ports of all nodes first, then creates missing certificates, then
+    /// starts the nodes.
     pub fn start(options: &DevOptions) -> Result<Cluster, Failure> {
         let nodes = members(options);
         let listeners = nodes.iter().map(|node| Listeners::bind(&node.listen));
@@ -76,7 +80,7 @@ impl Cluster {
             .zip(listeners)
             .map(|(node, listeners)| plan(node, listeners));
         let plans: Vec<Plan> = plans.collect::<Result<_, _>>()?;
-        // Side by side: each prepares its log ring, which takes a moment.
+        // Start the nodes in parallel, because each one takes a moment to prepare its log ring.
         let starting: Vec<_> = plans
             .into_iter()
             .map(|plan| std::thread::spawn(|| Node::start(plan, &|_| false)))
@@ -95,7 +99,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node knows the leader of every group. False: a signal came first.
+    /// Waits until every node knows the leader of every group. Returns `false` if a signal arrives first.
     fn wait_for_leaders(&self, signals: &Signals) -> Result<bool, Failure> {
         let started = Instant::now();
         while !self.knows_leaders() {
@@ -105,15 +109,15 @@ impl Cluster {
             if started.elapsed() > LEADERS_TIMEOUT {
                 return Err(Failure::new(
                     Code::NotHealthy,
-                    format!("no leaders after {} s", LEADERS_TIMEOUT.as_secs()),
+                    format!("some groups have no leader after {} s", LEADERS_TIMEOUT.as_secs()),
                 )
-                .hint("look at the log above, or start again with --log-level debug"));
+                .hint("check the log above, or restart with --log-level debug"));
             }
         }
         Ok(true)
     }
 
-    /// True when every node knows the leader of every group.
+    /// Returns `true` if every node knows the leader of every group.
     pub fn knows_leaders(&self) -> bool {
         self.nodes.iter().all(|node| {
             let (known, groups) = node.known_leaders();
@@ -121,12 +125,12 @@ impl Cluster {
         })
     }
 
-    /// Ranges of the cluster.
+    /// Returns the number of ranges in the cluster.
     pub fn ranges(&self) -> usize {
         self.nodes.first().map_or(0, Node::ranges)
     }
 
-    /// Stops all nodes, side by side: none waits for the others to elect new leaders.
+    /// Stops all nodes in parallel, without transferring leadership between them.
     pub fn stop(self) -> Result<(), Failure> {
         std::thread::scope(|scope| {
             self.nodes
@@ -144,10 +148,11 @@ impl Cluster {
     }
 }
 
-/// The nodes that were not taken out of the cluster: one that was would be refused, and end the process.
+/// Returns the options of the nodes that have not been removed from the cluster. A removed node would be
+/// rejected by its peers, which would exit the whole process.
 fn members(options: &DevOptions) -> Vec<NodeOptions> {
     let mut nodes = options.all();
-    // What is wrong with a file is told when its node starts.
+    // Ignore unreadable files here. Each node reports such an error when it starts.
     let open = |node: &NodeOptions| ClusterFile::open(&node.data_dir, node.node_id).ok();
     let files: Vec<ClusterFile> = nodes.iter().filter_map(open).collect();
     nodes.retain(|node| !files.iter().any(|file| file.has_left(node.node_id)));
@@ -179,7 +184,7 @@ fn plan(mut options: NodeOptions, listeners: Listeners) -> Result<Plan, Failure>
     })
 }
 
-/// Makes the CA, the nodes' certificates and a client's, as far as they are missing.
+/// Creates the certificates of the CA, the nodes and one client, unless they already exist.
 fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Failure> {
     let failed = |error: tls::TlsError| Failure::new(Code::Configuration, error.to_string());
     if !Files::of_ca(directory).certificate.exists() {
@@ -197,12 +202,13 @@ fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Fail
     Ok(())
 }
 
-/// What a user sees when everything runs.
+/// Returns the message that is printed once the cluster is ready.
 fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
     let nodes = members(options);
     let mut text = format!(
-        "flotilla dev: {} nodes, {ranges} ranges, ready in {} ms\n\n  data    {} (kept: start again to find it)\n",
-        nodes.len(),
+        "flotilla dev: {}, {}, ready in {} ms\n\n  data    {} (kept across restarts)\n",
+        counted(nodes.len(), "node"),
+        counted(ranges, "range"),
         took.as_millis(),
         options.data_dir.display()
     );

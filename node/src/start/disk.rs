@@ -1,4 +1,4 @@
-//! Opens the store: what it is told, and what the node's log and metrics hear of it.
+//! Opens the node's store, and connects its events to the node's log and metrics.
 
 use crate::exit::directory::refused;
 use crate::exit::{Code, Failure};
@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Instant;
 use store_redb::{Files, OpenError, Opened, Scrubbed, Store, StoreFile};
 
-/// Where the node's state and log lie.
+/// Returns the paths of the node's state file and log.
 pub(crate) fn files(data_dir: &Path, log_dir: Option<&Path>) -> Files {
     Files::in_directory(data_dir).with_log_in(log_dir.unwrap_or(data_dir))
 }
 
-/// Opens the store, or makes it.
+/// Opens the store, creating its directories and files if they do not exist.
 pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
     let (directory, log_dir) = (&plan.options.data_dir, plan.options.storage.log_dir.as_deref());
     let cannot =
@@ -62,8 +62,9 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
             node,
             ring_bytes,
             asked,
-            "the log is not as long as storage.ring_bytes says: it must be half empty by that size, and the disk have space for both; \
-             restart the node after it has had a minute with few writes"
+            "cannot resize the log to storage.ring_bytes yet: its contents must fit into half of the new \
+             size, and the disk needs space for both the old and the new log; restart the node after a \
+             minute with few writes"
         );
     }
     Ok(opened)
@@ -80,7 +81,7 @@ fn failure(error: &OpenError, files: &Files, data_dir: &Path, log_dir: Option<&P
     let OpenError::Io { source, .. } = error else {
         let (state, log) = (files.state.display(), files.log.display());
         return Failure::new(code, error.to_string())
-            .hint(format!("this node's state file is {state}, its log {log}"));
+            .hint(format!("this node's state file is {state}, and its log is {log}"));
     };
     match log_dir.filter(|_| error.file() == Some(StoreFile::Log)) {
         None => refused(data_dir, error.to_string(), source),
@@ -109,7 +110,8 @@ fn tell_space(node: u64, space: Space) {
         ),
         Space::Gone => tracing::error!(
             node,
-            "there is no disk space for the next checkpoint: nothing is written until there is"
+            "there is no disk space for the next checkpoint: all writes are blocked until you free or add \
+             space"
         ),
     }
 }
@@ -120,11 +122,11 @@ fn tell_scrub(node: u64, scrubbed: Scrubbed) {
             node,
             bytes,
             seconds = took.as_secs(),
-            "the scrubber read the state file and the log: they are sound"
+            "the scrubber verified the state file and the log, and found no corruption"
         ),
         Scrubbed::Repaired => tracing::error!(
             node,
-            "one of the log's two headers had decayed and was written again: look at this disk's health"
+            "one of the log's two headers was corrupt and has been rewritten: check the health of this disk"
         ),
     }
 }

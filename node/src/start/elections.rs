@@ -1,4 +1,4 @@
-//! Spreads the leaders over the nodes when a node starts.
+//! Staggers the elections after a node starts, so that leaders are spread evenly over the nodes.
 
 use crate::cluster::placement::first_candidate;
 use crate::start::wiring::Core;
@@ -8,13 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport_quic::Transport;
 
-/// So much later than others a node campaigns for a group that another one should lead, until so long after its start.
+/// The extra delay before this node campaigns in a group that another node should lead. It applies for
+/// `ELECTED` after the node starts.
 const LATER: Duration = Duration::from_millis(300);
 const ELECTED: Duration = Duration::from_secs(2);
 
 impl Core {
-    /// Leaders start out spread. A group that begins now is led by the node that should, as soon as that reaches a quorum. After a restart
-    /// the group may have a leader, so election timeouts decide, and the others wait longer.
+    /// Arranges for each group to elect its preferred first leader.
+    ///
+    /// In a newly created group, the preferred node campaigns as soon as it is connected to a majority. After
+    /// a restart, the group may already have a leader. Normal election timeouts apply then, but the other
+    /// nodes wait longer than the preferred one.
     pub(super) fn campaign(&self, id: NodeId) {
         let born = self
             .bootstrap
@@ -43,13 +47,13 @@ impl Core {
             }
         }
         self.network.handle().spawn(async move {
-            tokio::time::sleep(ELECTED).await; // pace: all groups are led by then, as a rule
+            tokio::time::sleep(ELECTED).await; // pace: normally every group has a leader by then
             later.iter().for_each(|raft| raft.delay_campaigns(Duration::ZERO));
         });
     }
 }
 
-/// Waits until so many of the other nodes are linked that they and this one are a quorum.
+/// Waits until this node is connected to enough of `others` to form a majority with them.
 async fn most_up(transport: Arc<Transport>, others: Vec<NodeId>) {
     let needed = others.len().div_ceil(2);
     let mut waits = tokio::task::JoinSet::new();

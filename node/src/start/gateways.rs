@@ -51,7 +51,7 @@ impl Core {
         let until = stopped(stopping.clone());
         gateways.spawn(async move {
             if let Err(error) = http::serve(http, pages, until).await {
-                tracing::error!(%error, "the HTTP gateway ended");
+                tracing::error!(%error, "the HTTP server failed");
             }
         });
         let service = self.requests.service(Api::Resp);

@@ -1,4 +1,4 @@
-//! One node: everything built in order, and stopped in reverse order.
+//! Starts the components of one node in order, and stops them in reverse order.
 
 use crate::admin::refresh;
 use crate::cluster::bootstrap::Bootstrap;
@@ -30,17 +30,20 @@ use store_redb::{Opened, Store};
 use tokio::sync::watch;
 use transport_quic::{Credentials, Transport};
 
-/// How long a stop waits for requests in flight, for leaders elsewhere, and for connections to end.
+/// The longest time that a shutdown waits in each step: for requests in flight, for leadership transfers, and
+/// for connections to close.
 const DRAIN: Duration = Duration::from_secs(3);
-/// It waits no longer than this while nothing ends: writes may wait for a checkpoint that takes many seconds.
+/// A shutdown step stops waiting if it makes no progress for this long, because writes can be blocked for
+/// many seconds by a checkpoint.
 const STUCK: Duration = Duration::from_secs(1);
-/// How often a wait looks again.
+/// The polling interval while waiting during a shutdown.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// A running node.
 pub(crate) struct Node {
     id: NodeId,
-    /// What its cluster began with.
+    /// A fingerprint of the nodes and ranges with which the cluster was created. It distinguishes clusters
+    /// that share a CA.
     origin: u32,
     view: View,
     host: Host,
@@ -60,8 +63,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Builds and starts everything: the store, the network, the workers, the gateways.
-    /// None: the process is to end before the node belongs to a cluster.
+    /// Starts the store, the network, the workers and the gateways. Returns `None` if a shutdown is requested
+    /// before the node belongs to a cluster.
     pub(crate) fn start(plan: Plan, patience: WaitForSignal<'_>) -> Result<Option<Node>, Failure> {
         let metrics = Arc::new(Metrics::new(&Identity {
             cluster: plan.credentials.cluster.to_string(),
@@ -72,7 +75,7 @@ impl Node {
         let starting = |step| Progress::begin(plan.options.node_id, "starting", step);
         let progress = starting("reading the log and the state file");
         let opened = disk::open(&plan, &metrics)?;
-        drop(progress); // a node that waits for a cluster says so itself
+        drop(progress); // a node that waits for a cluster logs that itself
         let cluster_file = Arc::new(ClusterFile::open(&plan.options.data_dir, plan.options.node_id)?);
         unjoined::check_new_address(&plan.options, &cluster_file)?;
         if !cluster_file.belongs() && !belong(&plan, &metrics, &opened, &cluster_file, patience)? {
@@ -88,7 +91,7 @@ impl Node {
         Ok(Some(node))
     }
 
-    /// Opens the gateways and starts the background tasks, each on a thread of their own.
+    /// Starts the gateways on one thread and the background tasks on another.
     fn open(core: Core, plan: Plan, metrics: Arc<Metrics>) -> Result<Node, Failure> {
         let id = plan.options.node_id;
         let gateways = Runtime::start(&format!("gateway-{}", id.0))?;
@@ -120,42 +123,47 @@ impl Node {
         })
     }
 
-    /// Groups that know a leader, and groups with a replica here.
+    /// Returns the number of local groups whose leader is known, and the total number of groups with a
+    /// replica on this node.
     pub(crate) fn known_leaders(&self) -> (usize, usize) {
         self.view.known_leaders()
     }
 
-    /// Ranges of the cluster.
+    /// Returns the number of ranges in this node's route table.
     pub(crate) fn ranges(&self) -> usize {
         self.view.routes().descriptors().count()
     }
 
-    /// Uses certificates that were read again, or keeps the old ones when they cannot be used.
+    /// Switches to the reloaded certificates in `read`, or keeps the old ones if the new ones are unusable.
     pub(crate) fn reload_certificates(&self, read: Result<Credentials, Failure>) {
         certificates::reload(&self.transport, &self.metrics, read);
     }
 
-    /// Looks for the nodes that `--join` names, and asks for a stop when they belong to another cluster.
+    /// Contacts the `--join` addresses in the background. Requests a shutdown if they belong to another
+    /// cluster, and otherwise uses them to find nodes that have moved.
     pub(crate) fn check_joins(&self, joins: Joins, tell: Sender<ProcessEvent>) {
         let (origin, transport) = (self.origin, Arc::downgrade(&self.transport));
         let knows_members = self.cluster_file.knows_members();
         self.background.handle().spawn(async move {
             match joins.compare(origin, knows_members).await {
                 Ok(()) => joins.find_moved(origin, &transport).await,
-                Err(failure) => drop(tell.send(ProcessEvent::GiveUp(failure))), // nobody waits any more: the process ends
+                // fails only if the process is already exiting
+                Err(failure) => drop(tell.send(ProcessEvent::GiveUp(failure))),
             }
         });
     }
 
-    /// Asks for a stop when the QUIC port is lost.
+    /// Spawns a task that requests a shutdown if the QUIC socket fails permanently.
     pub(crate) fn watch_port(&self, tell: Sender<ProcessEvent>) {
         let lost = ports::lost(&self.transport);
         self.background.handle().spawn(async move {
-            let _ = tell.send(ProcessEvent::GiveUp(lost.await)); // nobody waits any more: the process ends
+            // fails only if the process is already exiting
+            let _ = tell.send(ProcessEvent::GiveUp(lost.await));
         });
     }
 
-    /// Hands leadership to others, as far as that works within a moment. What nobody can take over is not waited for.
+    /// Transfers leadership to other nodes, and waits briefly for the transfers. Does not wait for groups
+    /// that have no other live replica.
     fn lead_no_more(&self) {
         let live = || live_peers(&self.transport);
         let fit = live()
@@ -165,20 +173,21 @@ impl Node {
         wait_for_none(|| self.view.led_here_with(&live()).len());
     }
 
-    /// No new clients: gateways close, and what is in flight gets a moment to end.
+    /// Stops accepting clients, and waits briefly for the requests in flight to complete.
     pub(crate) fn drain(&self) {
         self.health.set_draining();
-        self.cluster_info.fitness.set(Fault::Stopping, true); // or it is given leaders back
-        // Nobody may be left to hear it.
+        self.cluster_info.fitness.set(Fault::Stopping, true); // or leadership would be moved back here
+        // Sending fails if all receivers have already been dropped.
         let _ = self.stop.send(true);
         wait_for_none(|| usize::try_from(self.requests.under_way()).unwrap_or(0));
     }
 
-    /// Stops beside nodes that go on: they lead first.
+    /// Shuts down this node while the rest of the cluster keeps running: drains requests, transfers
+    /// leadership, then stops.
     pub(crate) fn leave(self) {
-        let progress = Progress::begin(self.id, "stopping", "waiting for requests that are under way");
+        let progress = Progress::begin(self.id, "stopping", "waiting for requests in flight");
         self.drain();
-        progress.step("handing leaderships over");
+        progress.step("transferring leadership");
         self.lead_no_more();
         self.end(&progress);
     }
@@ -190,7 +199,7 @@ impl Node {
     }
 
     fn end(self, progress: &Progress) {
-        progress.step("ending the workers, links and connections");
+        progress.step("stopping the workers and closing connections");
         self.requests.stop();
         self.host.stop();
         self.network.handle().block_on(self.transport.shutdown());
@@ -214,14 +223,15 @@ impl Node {
             }
             None => tracing::warn!(
                 node = self.id.0,
-                "the store is still in use; the next start finds it as after a crash"
+                "cannot close the store, because it is still in use; the next start will recover it as \
+                 after a crash"
             ),
         }
     }
 }
 
-/// A node with an empty data directory begins a cluster with those that it is to begin one with, or waits. False: the process
-/// is to end.
+/// Makes a new node a member of a cluster. Creates the cluster if `initial_cluster` is set, and otherwise
+/// waits for a join or `flotilla init`. Returns `false` if a shutdown is requested first.
 fn belong(
     plan: &Plan,
     metrics: &Arc<Metrics>,
@@ -234,20 +244,23 @@ fn belong(
         return cluster_file.found(&Founding::of(options)).map(|()| true);
     }
     if !opened.groups.is_empty() {
-        let message = format!("{} has ranges, and no cluster.json", options.data_dir.display());
+        let message = format!(
+            "{} contains ranges, but no cluster.json",
+            options.data_dir.display()
+        );
         return Err(Failure::new(Code::Corruption, message)
-            .hint("put the file back, or replace this node: docs/operations.md"));
+            .hint("restore the file, or replace this node; see docs/operating/nodes.md"));
     }
     let newcomer = Newcomer::of(opened.file_uuid, meta_sync::member(options));
     unjoined::wait(plan, metrics, cluster_file, newcomer, patience)
 }
 
-/// Looks again until none is left, they do not become fewer, or the time of a drain is over.
+/// Polls `left` until it returns 0, has not decreased for `STUCK`, or `DRAIN` has elapsed.
 fn wait_for_none(left: impl Fn() -> usize) {
     let started = Instant::now();
     let (mut least, mut since) = (left(), started);
     while least > 0 && since.elapsed() < STUCK && started.elapsed() < DRAIN {
-        std::thread::sleep(LOOK); // pace: between two looks
+        std::thread::sleep(LOOK); // pace: between two polls
         let now = left();
         if now < least {
             (least, since) = (now, Instant::now());

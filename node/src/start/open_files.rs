@@ -1,14 +1,16 @@
-//! How many files the process may have open: each Redis client takes one. A system starts services with a soft limit of 1,024,
-//! for programs that cannot deal with more. This one can, and raises its limit to the hard one.
+//! Raises the limit on open files, because each Redis client needs a file descriptor.
+//!
+//! Systems start services with a soft limit of 1,024 to protect programs that cannot handle more. Flotilla
+//! can, so it raises the soft limit to the hard limit.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Left for what a node has open besides its Redis clients: its files and threads, the QUIC port, health pages, the look-up of
-/// names, and clients that are being told that they are too many.
+/// The file descriptors reserved for each node's other needs: its files and threads, the QUIC port, HTTP
+/// connections, DNS lookups, and excess clients that are being rejected.
 const KEPT: usize = 256;
 
-/// Raises the soft limit to the hard one. Of the Redis clients that each of so many nodes in this process wants to serve at a time,
-/// it can serve so many.
+/// Raises the soft limit on open files to the hard limit. Returns how many concurrent Redis clients each of
+/// the `nodes` nodes in this process can serve, up to `wanted`.
 pub(crate) fn room_for_clients(wanted: usize, nodes: usize) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
@@ -19,7 +21,7 @@ pub(crate) fn room_for_clients(wanted: usize, nodes: usize) -> usize {
         };
         let raised = setrlimit(Resource::Nofile, Rlimit { current, maximum });
         if let Err(error) = raised {
-            tracing::debug!(%error, ?maximum, "the limit for open files stays as it is");
+            tracing::debug!(%error, ?maximum, "cannot raise the limit on open files");
         }
     }
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -28,14 +30,15 @@ pub(crate) fn room_for_clients(wanted: usize, nodes: usize) -> usize {
         tracing::warn!(
             limit,
             wanted,
-            "the system allows few open files: only {room} Redis clients are served at a time; raise `ulimit -Hn` \
+            "the limit on open files restricts the number of Redis clients to {room}; raise `ulimit -Hn` \
              (LimitNOFILE= in systemd), or lower resp.connections_max"
         );
     }
     room.min(wanted)
 }
 
-/// Where there is not even room for the rest, clients and it share what there is.
+/// Returns the file descriptors available for one node's Redis clients. If the limit is too low to reserve
+/// `KEPT`, clients get half of the node's share.
 fn share(limit: usize, nodes: usize) -> usize {
     let own = limit / nodes;
     own - KEPT.min(own / 2)

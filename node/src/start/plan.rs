@@ -4,14 +4,14 @@ use super::ports::Listeners;
 use crate::options::NodeOptions;
 use transport_quic::Credentials;
 
-/// What a node is started from.
+/// The inputs from which a node is started.
 pub(crate) struct Plan {
-    /// How it behaves.
+    /// The node's validated configuration.
     pub(crate) options: NodeOptions,
-    /// Who it is.
+    /// The certificates and private key that identify the node.
     pub(crate) credentials: Credentials,
-    /// Its TCP ports, taken already.
+    /// The node's TCP listeners, which are already bound.
     pub(crate) listeners: Listeners,
-    /// Sizes of the store.
+    /// The options with which the store is opened.
     pub(crate) store: store_redb::Options,
 }

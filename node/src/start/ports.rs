@@ -1,4 +1,5 @@
-//! Listening sockets, taken before anything else starts: a taken port is one clear line.
+//! Binds the listening sockets and reports failures of the QUIC port. The TCP ports are bound before anything
+//! else starts, so that a port conflict produces one clear error.
 
 use crate::exit::{Code, Failure};
 use crate::options::ListenOptions;
@@ -15,7 +16,7 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Takes both ports.
+    /// Binds the Redis and HTTP ports.
     pub(crate) fn bind(listen: &ListenOptions) -> Result<Listeners, Failure> {
         Ok(Listeners {
             resp: bind(listen.resp, "resp")?,
@@ -47,13 +48,13 @@ fn advice(option: &str, kind: ErrorKind) -> String {
             format!("this machine does not have that address; choose one of its own {flags}")
         }
         ErrorKind::PermissionDenied => {
-            format!("ports below 1024 want privileges; choose a higher one {flags}")
+            format!("ports below 1024 require privileges; choose a higher one {flags}")
         }
         _ => format!("stop the process that uses the port, or choose another {flags}"),
     }
 }
 
-/// A transport that did not start.
+/// Converts an error from starting the transport into a `Failure` with the matching exit code.
 pub(crate) fn transport_failure(error: StartError) -> Failure {
     match error {
         StartError::Listen { address, source } => taken(address, "udp", "quic", &source),
@@ -61,22 +62,20 @@ pub(crate) fn transport_failure(error: StartError) -> Failure {
     }
 }
 
-/// Whether the QUIC port gives what arrives.
+/// Returns an error if the transport currently cannot receive on the QUIC port.
 pub(crate) fn working(transport: &Weak<Transport>) -> Result<(), String> {
     let fault = transport.upgrade().and_then(|transport| transport.fault());
     fault.map_or(Ok(()), |why| Err(format!("the QUIC port: {why}")))
 }
 
-/// Returns when the QUIC port is lost: then the process has to end, and whoever starts it again gives it a new one.
+/// Returns a future that completes when the QUIC socket has failed permanently. The process must then exit,
+/// so that a restart can open a new socket.
 pub(crate) fn lost(transport: &Transport) -> impl Future<Output = Failure> + Send + use<> {
     let lost = transport.lost();
     async move {
-        let message = format!(
-            "the system does not read from the QUIC port any more: {}",
-            lost.await
-        );
+        let message = format!("cannot receive on the QUIC port any more: {}", lost.await);
         Failure::new(Code::Failed, message)
-            .hint("start the node again; if it ends again, look at the system's memory and its log")
+            .hint("restart the node; if it fails again, check the system's free memory and the system log")
     }
 }
 

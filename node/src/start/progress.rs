@@ -1,31 +1,31 @@
-//! Tells the log what a start or a stop is busy with, once it takes longer than usual.
+//! Logs the current step of a startup or shutdown that takes longer than usual.
 
 use multiraft::NodeId;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// Until the first line, and between two.
+/// The delay before the first progress line, and the interval between lines.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Tells until it is dropped.
+/// A guard that logs the current step periodically until it is dropped.
 pub(super) struct Progress(Sender<&'static str>);
 
 impl Progress {
-    /// `what` is "starting" or "stopping".
+    /// Starts logging progress, beginning with `step`. `what` is "starting" or "stopping".
     pub(super) fn begin(node: NodeId, what: &'static str, step: &'static str) -> Progress {
         let (steps, told) = channel();
         let tell = move |step, took: Duration| {
             tracing::info!(node = node.0, seconds = took.as_secs(), "still {what}: {step}");
         };
         let thread = std::thread::Builder::new().name("progress".to_owned());
-        // Without a thread, all goes on in silence.
+        // If the thread cannot be spawned, continue without progress lines.
         let _ = thread.spawn(move || follow(step, &told, PAUSE, tell));
         Progress(steps)
     }
 
-    /// It is busy with this now.
+    /// Sets the step that the following progress lines report.
     pub(super) fn step(&self, step: &'static str) {
-        let _ = self.0.send(step); // there may be no thread
+        let _ = self.0.send(step); // fails if the thread could not be spawned
     }
 }
 

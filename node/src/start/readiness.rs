@@ -43,13 +43,14 @@ fn checks(intake: &Intake, transport: &Arc<Transport>) -> Vec<Check> {
     ]
 }
 
-/// A file that was deleted or moved away can be written to as before, until the process ends.
+/// Returns a readiness check that fails if the state file or the log was deleted or moved. Writes to an open
+/// file keep succeeding in that case, so the node would not notice otherwise.
 fn data_check(options: &NodeOptions) -> Check {
     let files = disk::files(&options.data_dir, options.storage.log_dir.as_deref());
     let is_there = move || match [&files.state, &files.log].into_iter().find(|file| !file.exists()) {
         None => Ok(()),
         Some(file) => Err(format!(
-            "{} was deleted or moved: all that this node holds may be gone when it stops",
+            "{} was deleted or moved: this node may lose all of its data when it stops",
             file.display()
         )),
     };

@@ -1,5 +1,7 @@
-//! A tokio runtime that lives on one thread of its own. A multi-threaded runtime with a single worker would do the same, but
-//! coordinates workers that it does not have at every wake-up. That costs time where a node wakes for one request at a time.
+//! A single-threaded Tokio runtime on a dedicated thread.
+//!
+//! A multi-threaded runtime with one worker would also work, but it pays for coordination between workers at
+//! every wake-up. That adds latency when a node wakes up for one request at a time.
 
 use crate::exit::{Code, Failure};
 use std::sync::mpsc;
@@ -7,10 +9,11 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
 
-/// Runs what is spawned on its handle until it is stopped or dropped.
+/// A runtime that runs the tasks spawned on its handle until it is stopped or dropped.
 pub(crate) struct Runtime {
     handle: Handle,
-    /// Takes what the thread is to drop when it has ended, and with it every task.
+    /// Stops the runtime. The thread drops the sender that it receives here after it has dropped all tasks,
+    /// which signals completion.
     stop: oneshot::Sender<mpsc::Sender<()>>,
 }
 
@@ -33,15 +36,15 @@ impl Runtime {
         Ok(Runtime { handle, stop })
     }
 
-    /// To spawn on, and to wait with.
+    /// Returns the handle for spawning tasks and blocking on futures.
     pub(crate) fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Ends all tasks. Waits so long for one that does not give way.
+    /// Cancels all tasks. Waits up to `patience` for the runtime to shut down, in case a task does not yield.
     pub(crate) fn stop(self, patience: Duration) {
         let (last, ended) = mpsc::channel();
-        // Whatever comes of either: there is nothing more to wait for.
+        // Ignore errors: whether the thread has exited or the wait timed out, there is nothing left to do.
         let _ = self.stop.send(last);
         let _ = ended.recv_timeout(patience);
     }
@@ -49,7 +52,7 @@ impl Runtime {
 
 /// Waits until `stopping` becomes `true`, or its sender is dropped.
 pub(super) async fn stopped(mut stopping: watch::Receiver<bool>) {
-    // An error means that the node is gone: stopped, too.
+    // An error means that the node was dropped, which also counts as stopping.
     let _ = stopping.wait_for(|stop| *stop).await;
 }
 

@@ -1,5 +1,6 @@
-//! SIGINT and SIGTERM: the first asks for a clean stop, the second ends the process at once. SIGHUP asks to read the
-//! certificates again. The node itself may ask for a stop, too.
+//! Handles process signals. The first SIGINT or SIGTERM requests a clean shutdown, and the second exits
+//! immediately. SIGHUP reloads the certificates. The node's own tasks request a shutdown through the same
+//! channel.
 
 use crate::exit::{Code, Failure};
 use crate::telemetry::log;
@@ -8,37 +9,39 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// What a signal asks for, or the node.
+/// A request to the main thread, from a signal or from one of the node's tasks.
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
-    /// A clean stop.
+    /// Shut down cleanly.
     Stop,
-    /// A clean stop, because of this.
+    /// Shut down cleanly, and then exit with this failure.
     GiveUp(Failure),
-    /// Reading the certificates again.
+    /// Reload the certificates.
     Reload,
 }
 
-/// Tells what signals ask for.
+/// Receives process signals as `ProcessEvent`s.
 pub(crate) struct Signals {
     wishes: Receiver<ProcessEvent>,
     tell: Sender<ProcessEvent>,
 }
 
 impl Signals {
-    /// Listens for stops from now on, on a thread of its own. SIGHUP ends the process, as a closed terminal should.
+    /// Starts a thread that handles SIGINT and SIGTERM. SIGHUP keeps its default action, so closing the
+    /// terminal terminates the process.
     pub(crate) fn listen() -> Result<Signals, Failure> {
         Signals::start(false)
     }
 
-    /// The same, and SIGHUP asks for a reload.
+    /// Starts a thread that handles SIGINT and SIGTERM, and treats SIGHUP as a request to reload the
+    /// certificates.
     pub(crate) fn listen_for_reloads_too() -> Result<Signals, Failure> {
         Signals::start(true)
     }
 
     fn start(reloads: bool) -> Result<Signals, Failure> {
         let failed =
-            |error: io::Error| Failure::new(Code::Failed, format!("cannot listen to signals: {error}"));
+            |error: io::Error| Failure::new(Code::Failed, format!("cannot install signal handlers: {error}"));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .build()
@@ -58,18 +61,18 @@ impl Signals {
         Ok(signals)
     }
 
-    /// For whoever has a wish that is no signal.
+    /// Returns a sender with which the node's tasks can request a shutdown.
     pub(crate) fn teller(&self) -> Sender<ProcessEvent> {
         self.tell.clone()
     }
 
-    /// Waits for the next signal.
+    /// Blocks until the next event arrives, and returns it.
     pub(crate) fn next(&self) -> ProcessEvent {
-        self.wishes.recv().expect("a sender is beside the receiver")
+        self.wishes.recv().expect("`self` holds a sender")
     }
 
-    /// Waits for a signal that asks for a stop, but not longer than this; true when it came. One that asks for a reload is
-    /// heard and has no effect.
+    /// Waits up to `patience` for an event, and returns `true` if it is a request to shut down. A reload
+    /// request is discarded.
     pub(crate) fn stop_within(&self, patience: Duration) -> bool {
         !matches!(
             self.wishes.recv_timeout(patience),
@@ -77,7 +80,7 @@ impl Signals {
         )
     }
 
-    /// Waits for a signal, but not longer than this; true when it came.
+    /// Waits up to `patience` for any event, and returns `true` if one arrived.
     pub(crate) fn wait_for(&self, patience: Duration) -> bool {
         self.wishes.recv_timeout(patience).is_ok()
     }
@@ -119,10 +122,10 @@ async fn relay(mut incoming: Incoming, tell: Sender<ProcessEvent>) {
     loop {
         let event = incoming.next().await;
         if matches!(event, ProcessEvent::Stop) && std::mem::replace(&mut stopping, true) {
-            log::say("flotilla: stopped at once; nothing that was acknowledged is lost");
+            log::say("flotilla: stopped immediately; no acknowledged write is lost");
             std::process::exit(i32::from(Code::Interrupted as u8));
         }
-        // Nobody may be waiting any more.
+        // The main thread may have dropped the receiver already.
         let _ = tell.send(event);
     }
 }

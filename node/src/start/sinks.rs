@@ -1,5 +1,8 @@
-//! Where the network delivers calls and requests. The network starts before anything can serve them; until then they are refused
-//! or dropped. Also the small translations between this crate's options and what the parts want.
+//! The handlers to which the transport delivers calls from other nodes and from native clients.
+//!
+//! The transport starts before the components that serve these calls. Until those are installed, calls from
+//! nodes are rejected and calls from clients are dropped. This module also builds the Redis gateway's options
+//! and loads the QUIC secret.
 
 use crate::admin::Overview;
 use crate::admin::inquiry::INQUIRY;
@@ -19,14 +22,14 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 use transport_quic::{CallSink, Client, ClientSink, Reply};
 
-/// What other nodes ask: mostly requests that they forward.
+/// Handles calls from other nodes, most of which are forwarded client requests.
 #[derive(Default)]
 pub(crate) struct Calls {
     answerers: OnceLock<Answerers>,
     overview: OnceLock<Weak<Overview>>,
 }
 
-/// Who answers what.
+/// The components that answer each kind of call from another node.
 struct Answerers {
     requests: Requests,
     gossip: GossipSource,
@@ -35,7 +38,7 @@ struct Answerers {
 }
 
 impl Calls {
-    /// From now on they are served.
+    /// Installs the components that answer calls from other nodes. Must be called only once.
     pub(crate) fn set(
         &self,
         requests: Requests,
@@ -52,7 +55,7 @@ impl Calls {
         assert!(self.answerers.set(answerers).is_ok(), "set once");
     }
 
-    /// And questions about this node, from now on.
+    /// Installs the `Overview` that answers admin queries about this node. Must be called only once.
     pub(crate) fn set_overview(&self, overview: &Arc<Overview>) {
         assert!(self.overview.set(Arc::downgrade(overview)).is_ok(), "set once");
     }
@@ -85,12 +88,12 @@ impl CallSink for Calls {
     }
 }
 
-/// Requests of native clients.
+/// Handles requests from native clients.
 #[derive(Default)]
 pub(crate) struct Clients(OnceLock<Native<Reply>>);
 
 impl Clients {
-    /// From now on they are served.
+    /// Installs the gateway that serves native clients. Must be called only once.
     pub(crate) fn set(&self, native: Native<Reply>) {
         assert!(self.0.set(native).is_ok(), "set once");
     }
@@ -104,7 +107,7 @@ impl ClientSink for Clients {
     }
 }
 
-/// What the Redis gateway is told.
+/// Builds the Redis gateway's options from the node's options.
 pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) -> RespOptions {
     let options = &overview.options;
     RespOptions {
@@ -121,7 +124,8 @@ pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) ->
     }
 }
 
-/// The secret of the node's QUIC endpoint: made at the first start, kept beside the store.
+/// Returns the secret of the node's QUIC endpoint. The first start generates it and saves it in the data
+/// directory.
 pub(crate) fn secret(directory: &Path) -> Result<[u8; 32], Failure> {
     let path = directory.join("quic.secret");
     let failed =
@@ -130,17 +134,22 @@ pub(crate) fn secret(directory: &Path) -> Result<[u8; 32], Failure> {
         Ok(bytes) => bytes.try_into().map_err(|_| {
             Failure::new(
                 Code::Corruption,
-                format!("{} does not hold 32 bytes", path.display()),
+                format!("{} is corrupt: it must contain exactly 32 bytes", path.display()),
             )
-            .hint("remove it: a new one is made, and peers notice this node's restart a little later")
+            .hint(
+                "delete the file; the node creates a new one, and its peers only take a little longer to \
+                 notice this restart",
+            )
         }),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let mut secret = [0; 32];
             let provider = rustls::crypto::aws_lc_rs::default_provider();
-            provider
-                .secure_random
-                .fill(&mut secret)
-                .map_err(|_| Failure::new(Code::Failed, "the system has no random numbers"))?;
+            provider.secure_random.fill(&mut secret).map_err(|_| {
+                Failure::new(
+                    Code::Failed,
+                    "cannot get random numbers from the operating system",
+                )
+            })?;
             let mut file = OpenOptions::new();
             let mut file = file
                 .write(true)

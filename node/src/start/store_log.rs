@@ -1,4 +1,5 @@
-//! Logs the start and the end of the background conversion, and a file system that cannot take space back.
+//! Logs the start and end of the state file's background conversion to format 3. Also warns if the file
+//! system cannot reclaim space.
 
 use multiraft::NodeId;
 use std::sync::Weak;
@@ -17,7 +18,8 @@ pub(super) struct StoreLog {
 }
 
 impl StoreLog {
-    /// Logs a conversion that is due. Call it before the store's threads start, or a short conversion goes unnoticed.
+    /// Logs the start of a pending conversion. Call this before the store's threads start, or a short
+    /// conversion is missed.
     pub(super) fn begin(node: NodeId, stats: &RunStats) -> StoreLog {
         if stats.is_converting {
             tracing::info!(
@@ -32,7 +34,7 @@ impl StoreLog {
         }
     }
 
-    /// Runs until the store is closed.
+    /// Polls the store and logs changes of its state, until the store is closed.
     pub(super) async fn run(mut self, store: Weak<Store>) {
         while let Some(stats) = store.upgrade().map(|store| store.run_stats()) {
             self.update(&stats);

@@ -173,7 +173,8 @@ impl Core {
         }
     }
 
-    /// What splits ranges, by itself and by order, and what tells of it.
+    /// Creates the task that performs automatic and requested splits, and the writer that records them in the
+    /// meta group's journal.
     fn auto_split(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> (Arc<AutoSplit>, JournalWriter) {
         let client = MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT);
         let (journal, journal_writer) = SplitJournal::new(options.node_id, metrics, client);

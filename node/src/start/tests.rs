@@ -1,4 +1,4 @@
-//! A whole cluster in this process, over real sockets and files.
+//! Tests that run a whole cluster in this process, with real sockets and files.
 
 use crate::exit::Code;
 use crate::options::{DevOptions, Layers, resolve_shared};
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// What one cluster takes, from its first port on.
+/// The number of consecutive ports reserved for one test cluster.
 const PORTS: u16 = 50;
 
 #[test]
@@ -46,7 +46,7 @@ fn the_name_of_every_new_directory_is_synced() {
     assert!(make_and_sync(&root.join("d"), |_| Err(std::io::Error::other("a disk error"))).is_err());
 }
 
-/// Options with ports of their own.
+/// Returns options for a three-node cluster on ports that no other test uses.
 fn options(directory: &Path) -> DevOptions {
     let base = free_base();
     DevOptions {
@@ -64,7 +64,8 @@ fn options(directory: &Path) -> DevOptions {
     }
 }
 
-/// A row of free ports that no other test of this process was given: tests run side by side, and their nodes restart.
+/// Returns the first of `PORTS` consecutive free ports. Each call gets a different block, because tests run
+/// in parallel and release their ports while their nodes restart.
 fn free_base() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = 20_000 + (std::process::id() as u16 % 97) * 100;
@@ -84,12 +85,12 @@ fn started(options: &DevOptions) -> Cluster {
     let since = Instant::now();
     while !cluster.knows_leaders() {
         assert!(since.elapsed() < WAIT_TIMEOUT, "no leaders");
-        std::thread::sleep(Duration::from_millis(5)); // pace: between two looks
+        std::thread::sleep(Duration::from_millis(5)); // pace: between two polls
     }
     cluster
 }
 
-/// One connection of a Redis client that speaks inline commands.
+/// A minimal Redis client that sends inline commands over one connection.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
@@ -154,17 +155,18 @@ fn expired_keys_leave_without_traffic() {
         assert_eq!(client.ask(&format!("SET short-{i} v PX 100")), "+OK");
     }
     assert_eq!(client.ask("SET long v"), "+OK");
-    // DBSIZE counts keys that expired and were not purged.
+    // DBSIZE includes expired keys until they are purged.
     let since = Instant::now();
     while client.ask("DBSIZE") != ":1" {
         assert!(since.elapsed() < WAIT_TIMEOUT, "still there");
-        std::thread::sleep(Duration::from_millis(20)); // pace: between two looks
+        std::thread::sleep(Duration::from_millis(20)); // pace: between two polls
     }
     drop(client);
     cluster.stop().unwrap();
 }
 
-/// By that they know an older copy of its disk.
+/// Nodes persist the log position of each peer, so that they can detect if its disk is replaced by an older
+/// copy.
 #[test]
 fn nodes_write_down_how_far_the_logs_of_the_others_are() {
     let directory = tempfile::tempdir().unwrap();
@@ -178,7 +180,7 @@ fn nodes_write_down_how_far_the_logs_of_the_others_are() {
     let since = Instant::now();
     while ["2", "3"].iter().any(|node| record(node).unwrap_or(0) == 0) {
         assert!(since.elapsed() < WAIT_TIMEOUT, "nothing is written down");
-        std::thread::sleep(Duration::from_millis(20)); // pace: between two looks
+        std::thread::sleep(Duration::from_millis(20)); // pace: between two polls
     }
     cluster.stop().unwrap();
 }

@@ -1,11 +1,14 @@
-//! A node that belongs to no cluster yet: it joins one where it was told to, or begins one when somebody says `flotilla init`, as
-//! in CockroachDB. It never begins one by itself. Meanwhile it answers on its ports, and says what it waits for.
+//! Runs a node that does not belong to a cluster yet.
 //!
-//! Nodes that name each other in `--join` first elect one founder (`cluster/founder.rs`).
+//! The node joins a cluster through `--join`, or creates one when an operator runs `flotilla init`, as in
+//! CockroachDB. It never creates one on its own. While it waits, it answers on all of its ports with a
+//! message that explains what it is waiting for. Nodes that list each other in `--join` first elect a single
+//! founder (`cluster/founder.rs`).
 //!
-//! To begin a cluster is one durable write of `cluster.json` here; the cluster's id is that of the CA. A node that lost its disk
-//! waits in the same way, but the nodes that know it call it, and then `init` is refused. If `init` came before the first of them
-//! called, the new cluster is given up: the node ends when it hears of them (`ranges/meta_sync.rs`).
+//! Creating a cluster takes one durable write of `cluster.json`. The cluster ID comes from the CA. A node
+//! that has lost its disk waits in the same way, but its former peers keep connecting to it, and it then
+//! rejects `init`. If `init` arrives before the first of those connections, the new cluster is abandoned: the
+//! node exits as soon as it learns of the old cluster (`ranges/meta_sync.rs`).
 
 use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::founder::{Election, Obstacle};
@@ -34,24 +37,26 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use transport_quic::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Reply, Sinks, Transport};
 
-/// How often to look whether it belongs to a cluster now.
+/// The interval at which the node checks whether it has become a member of a cluster.
 const LOOK: Duration = Duration::from_millis(20);
-/// How long whoever said `init` may take to hear the answer.
+/// How long to wait for clients to receive their responses, and for tasks to stop, before closing.
 const GOODBYE: Duration = Duration::from_secs(1);
 /// The pause between two rounds of the election of a founder.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// The part of the timeout of `init` that is left for the answer to reach the client.
 const ANSWER_MARGIN: Duration = Duration::from_millis(500);
-/// What the log, `/readyz` and clients are told.
-const WHAT_TO_DO: &str = "this node belongs to no cluster yet: `flotilla init` begins one here, --join HOST:PORT (of a node that \
-                          belongs to one) joins one";
-/// Nodes that know this one call at least this often, so what one said is true for twice that time.
+/// The advice that a node without a cluster gives in the log, in `/readyz` and to clients.
+const WHAT_TO_DO: &str = "this node belongs to no cluster yet: run `flotilla init` to create one here, or \
+     restart it with --join HOST:PORT of a node in an existing cluster";
+/// The longest interval between connection attempts from a node that knows this one. An attempt blocks `init`
+/// for twice this time.
 const CALLS: Duration = Duration::from_secs(5);
 
-/// Waits so long, or until the process is to end: then true.
+/// A function that waits up to the given duration, and returns `true` if the process should shut down.
 pub(crate) type WaitForSignal<'a> = &'a dyn Fn(Duration) -> bool;
 
-/// Returns when the cluster file says durably that the node belongs to a cluster; false: the process is to end.
+/// Waits until the cluster file durably records that the node belongs to a cluster, and returns `true`.
+/// Returns `false` if a shutdown is requested first.
 pub(crate) fn wait(
     plan: &Plan,
     metrics: &Arc<Metrics>,
@@ -74,7 +79,7 @@ pub(crate) fn wait(
         let cluster_file = cluster_file.clone();
         runtime.spawn(async move {
             if let Err(failure) = join::join(&joins, &cluster_file, &newcomer).await {
-                let _ = refuse.send(failure); // nobody waits any more: the process ends
+                let _ = refuse.send(failure); // fails only if the wait is already over
             }
         });
     }
@@ -91,7 +96,7 @@ pub(crate) fn wait(
     };
     let since = Instant::now();
     while transport.stats().clients > 0 && since.elapsed() < GOODBYE {
-        std::thread::sleep(LOOK); // pace: whoever said `init` hangs up when it has the answer
+        std::thread::sleep(LOOK); // pace: the `init` client disconnects once it has the response
     }
     runtime.block_on(transport.shutdown());
     drop(transport);
@@ -117,26 +122,29 @@ pub(crate) fn check_new_address(options: &NodeOptions, cluster_file: &ClusterFil
     checked
 }
 
-/// Nodes of the cluster that this one's certificate is for, which call it by its id. They know it, so it has lost its disk, or
-/// never had it: a cluster begun here would be a second one with the same id.
+/// Records the latest connection attempt from a node that has the same CA and already knows this node's ID.
+///
+/// Such an attempt means that this node has lost its disk or was started without it. Running `init` here
+/// would create a second cluster with the same ID.
 #[derive(Default)]
 struct Callers(Mutex<Option<(NodeId, Instant)>>);
 
 impl Callers {
-    /// What to do instead of beginning a cluster, if one called lately.
+    /// Returns the reason why this node must not create a cluster, with advice, if a node that knows it tried
+    /// to connect recently.
     fn objection(&self) -> Option<String> {
         let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (node, _) = last.filter(|(_, at)| at.elapsed() < 2 * CALLS)?;
         Some(format!(
-            "the data directory of this node is empty, but node {} belongs to a cluster that knows this node with data. \
-             No second cluster is founded here. Check that `data_dir` is the right path and that its disk is mounted. If the \
-             data is lost, start a new node instead, with a certificate for an unused ID and --join HOST:PORT of a node of \
-             that cluster (docs/operations.md)",
+            "the data directory of this node is empty, but node {} belongs to a cluster that knows this \
+             node with data. No second cluster is founded here. Check that `data_dir` is the right path and \
+             that its disk is mounted. If the data is lost, start a new node instead, with a certificate \
+             for an unused ID and --join HOST:PORT of a node of that cluster (docs/operating/nodes.md)",
             node.0
         ))
     }
 
-    /// What `/readyz` and clients are told.
+    /// Returns the advice to show in `/readyz` and to Redis clients.
     fn what_to_do(&self) -> String {
         self.objection().unwrap_or_else(|| WHAT_TO_DO.to_owned())
     }
@@ -148,15 +156,20 @@ impl Gate for Callers {
     }
 
     fn admit(&self, node: NodeId, _incarnation: u64, _introduction: &[u8]) -> Result<(), String> {
-        Err(format!("no node is known here, not node {} either", node.0))
+        Err(format!(
+            "cannot admit node {}, because this node belongs to no cluster yet",
+            node.0
+        ))
     }
 }
 
-/// What the log says, once: to begin a cluster only when nobody who knows this node has called for a while.
+/// Logs advice for the operator once. It suggests `flotilla init` only after `CALLS` has passed without a
+/// connection attempt from a node that knows this one.
 struct Advice {
     node: NodeId,
     since: Instant,
-    /// It joins a cluster by itself, or was given its advice.
+    /// Whether no advice is needed, because the node is joining through `--join` or the advice was already
+    /// logged.
     is_over: bool,
 }
 
@@ -182,7 +195,7 @@ impl Advice {
     }
 }
 
-/// Takes clients, and nobody else.
+/// Starts a transport that accepts clients but rejects connections from nodes.
 fn listen(
     plan: &Plan,
     cluster_file: &Arc<ClusterFile>,
@@ -220,13 +233,14 @@ fn listen(
     Transport::start(config, runtime, sinks).map_err(transport_failure)
 }
 
-/// Answers clients until there is a cluster. Other nodes do not know this one.
+/// Answers native clients until the node belongs to a cluster. Nodes cannot connect during that time, except
+/// as clients.
 struct ClientHandler {
     beginner: Arc<Beginner>,
     runtime: Handle,
 }
 
-/// Begins a cluster when somebody says so.
+/// Creates a cluster in response to `flotilla init`.
 struct Beginner {
     founding: Founding,
     cluster_file: Arc<ClusterFile>,
@@ -242,7 +256,7 @@ impl Beginner {
     async fn begin(&self, timeout: Duration) -> Response<'static> {
         let has_joined = async {
             while !self.cluster_file.belongs() {
-                tokio::time::sleep(LOOK).await; // pace: another task joins
+                tokio::time::sleep(LOOK).await; // pace: another task performs the join
             }
         };
         let founded = tokio::select! {
@@ -256,7 +270,8 @@ impl Beginner {
         )
     }
 
-    /// Runs rounds of the election until this node has founded a cluster. The error is the last reason why it has not.
+    /// Runs election rounds until this node has founded a cluster. On timeout or a failed write, returns the
+    /// reason why the last round failed.
     async fn campaign(&self, timeout: Duration) -> Result<(), String> {
         let deadline = Instant::now() + timeout.saturating_sub(ANSWER_MARGIN);
         if let Some(why) = self.callers.objection().filter(|_| self.joins.is_empty()) {
@@ -279,7 +294,8 @@ impl Beginner {
         outcome.map_err(|obstacle| obstacle.to_string())
     }
 
-    /// Runs one round if this node is a candidate whose `init` has ended, because another node waits for it.
+    /// Runs one more election round if this node is still a candidate after its `init` request has finished,
+    /// because another node is waiting for the outcome.
     async fn resume(self: Arc<Self>) {
         if let Ok(_campaigning) = self.campaigning.try_lock()
             && self.election.is_candidate()
@@ -312,7 +328,7 @@ impl CallSink for ClientHandler {
 impl ClientSink for ClientHandler {
     fn call(&self, _client: &Arc<Client>, payload: Bytes, reply: Reply) {
         let later = Reception::Later(
-            "it belongs to no cluster itself yet; `flotilla init` begins one there".to_owned(),
+            "it belongs to no cluster itself yet; run `flotilla init` there to create one".to_owned(),
         )
         .encode();
         let version = Version::of(&payload);
@@ -320,7 +336,8 @@ impl ClientSink for ClientHandler {
             Ok((Request::Ping, _)) => Response::Done,
             Ok((Request::Join { .. }, _)) => Response::Received(later.to_vec()),
             Ok((Request::Inquire { question }, _)) => match self.beginner.election.answer(question.0) {
-                // A node that has just joined must not vote. The caller takes the dropped request for silence.
+                // A node that has just joined must not vote. Drop the request, which the caller treats as no
+                // response.
                 _ if self.beginner.cluster_file.belongs() => return,
                 Some((question, vote)) => {
                     if question != Question::Identify {
@@ -343,7 +360,8 @@ impl ClientSink for ClientHandler {
     }
 }
 
-/// HTTP and Redis clients hear what the node waits for. The real gateways take the same sockets later.
+/// Answers HTTP and Redis clients with the reason why the node is waiting. The real gateways take over the
+/// same sockets later.
 fn serve(
     plan: &Plan,
     metrics: &Arc<Metrics>,
@@ -377,22 +395,24 @@ fn serve(
     runtime.spawn(async move {
         loop {
             let Ok((stream, _)) = resp.accept().await else {
-                tokio::time::sleep(LOOK).await; // pace: who called has left, or descriptors are short for a moment
+                // pace: the client disconnected, or file descriptors ran out briefly
+                tokio::time::sleep(LOOK).await;
                 continue;
             };
             let why = callers.what_to_do();
-            // Whoever does not listen does not want to know.
+            // Use a timeout, so that an idle client cannot keep the connection open.
             tokio::spawn(async move { tokio::time::timeout(GOODBYE, turn_away(stream, &why)).await });
         }
     });
     Ok(())
 }
 
-/// Answers the first command, and reads what else comes: closing earlier could take the answer back.
+/// Answers a Redis client's first command with `CLUSTERDOWN`, then reads until the client disconnects.
+/// Closing with unread data would reset the connection and could discard the reply.
 async fn turn_away(mut stream: TcpStream, why: &str) -> io::Result<()> {
     let mut commands = [0; 1024];
     if stream.read(&mut commands).await? == 0 {
-        return Ok(()); // it asked nothing
+        return Ok(()); // the client disconnected without sending a command
     }
     stream
         .write_all(format!("-CLUSTERDOWN {why}\r\n").as_bytes())

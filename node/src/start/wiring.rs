@@ -39,27 +39,29 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use transport_quic::{CallError, Config, NotSent, Sinks, Transport};
 
-/// The host's clock goes on while the machine sleeps: leases rest on that.
+/// Whether the host clock keeps advancing while the machine is suspended. Leases are only safe if it does.
 const COUNTS_SUSPENSION: bool = cfg!(target_os = "linux");
 
-/// What is left of a bootstrap once its births are ordered.
+/// The parts of a `Bootstrap` that are still needed after the creation of its replicas has been queued.
 pub(super) struct BootstrapState {
     pub(super) origin: u32,
     pub(super) founding: Option<Founding>,
     pub(super) here: Vec<RangeDescriptor>,
-    /// What is born in this start; None: no start will look for missing replicas again.
+    /// The groups whose replicas this start creates. `None` if the bootstrap was already confirmed, after
+    /// which no start creates missing replicas.
     pub(super) born: Option<Vec<GroupId>>,
 }
 
-/// What runs before any gateway does.
+/// The components of a node that start before the gateways: the store, the transport, the workers and request
+/// routing.
 pub(super) struct Core {
     pub(super) bootstrap: BootstrapState,
     pub(super) cluster_file: Arc<ClusterFile>,
-    /// The uuid of the state file.
+    /// The UUID of the state file.
     pub(super) file: u128,
-    /// What the meta group is to hear.
+    /// The ranges whose changes must be reported to the meta group.
     pub(super) due: Arc<Due>,
-    /// What may lack replicas.
+    /// The ranges that must be checked for missing replicas.
     pub(super) lacking: Arc<Due>,
     pub(super) view: View,
     pub(super) turns: Arc<Turns>,
@@ -79,27 +81,27 @@ pub(super) struct Core {
     pub(super) network: Runtime,
 }
 
-/// What the meta group told this node, for all who want to know.
+/// This node's latest information about the cluster, shared between its tasks.
 #[derive(Clone, Default)]
 pub(super) struct ClusterInfo {
     pub(super) node_list: watch::Sender<NodeList>,
-    /// What it wants moved.
+    /// The latest placement information from the meta group, including the moves that it has ordered.
     pub(super) placement: watch::Sender<Option<Placement>>,
     pub(super) ids: Arc<Ids>,
-    /// A node called that is not known here.
+    /// Notified when an unknown node tries to connect.
     pub(super) unknown_nodes: Arc<Notify>,
-    /// What the other nodes told of themselves.
+    /// The latest heartbeat from each of the other nodes.
     pub(super) heartbeats: watch::Sender<Heartbeats>,
-    /// What this one tells.
+    /// This node's own faults, which it reports in its heartbeats.
     pub(super) fitness: Arc<Fitness>,
-    /// What it tells whoever decides where ranges belong.
+    /// Additional information that this node reports to the scheduler along with its usage.
     pub(super) notes: Arc<Notes>,
-    /// A node of another cluster, of the same CA, that knows this one.
+    /// Set to a node that knows this node's ID but belongs to another cluster with the same CA.
     pub(super) rival: Arc<OnceLock<NodeId>>,
 }
 
 impl ClusterInfo {
-    /// Whether nothing was told that speaks against this node as a leader.
+    /// Returns `true` if `node` is a suitable leader: its state is `Joined`, and it has reported no faults.
     pub(super) fn may_lead(&self, node: NodeId) -> bool {
         let (node_list, heartbeats) = (self.node_list.borrow(), self.heartbeats.borrow());
         let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
@@ -145,7 +147,7 @@ impl ClusterInfo {
     }
 }
 
-/// Where what arrives over the network goes.
+/// The handlers for incoming network traffic.
 struct Incoming {
     intake: Intake,
     calls: Arc<sinks::Calls>,
@@ -165,7 +167,7 @@ impl Incoming {
         }
     }
 
-    /// Opens the port for nodes and clients.
+    /// Starts the transport on the QUIC port, for other nodes and native clients.
     fn listen(
         &self,
         plan: &Plan,
@@ -229,7 +231,8 @@ impl Core {
         let parts = worker_parts(&opened.store, opened.groups, &traces, id, watch);
         let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
         let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
-        // On the thread of the network, a request changes no thread: see docs/reference/performance.md.
+        // A single worker runs on the network thread, so that requests need no thread switch. See
+        // docs/reference/performance.md.
         let host = match workers {
             1 => Host::start_on(network.handle(), to, link, parts, &options, observer),
             _ => Host::start(to, link, parts, &options, observer),
@@ -280,7 +283,8 @@ impl Core {
     }
 }
 
-/// Queued before the first turn, so that one durable write holds all births of a worker.
+/// Queues the creation of the bootstrap's replicas. Called before the workers' first turn, so that each
+/// worker creates all of its replicas in one durable write.
 fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> BootstrapState {
     bootstrap.here.iter().for_each(|range| view.expect(range));
     view.learn(&bootstrap.known());
@@ -297,7 +301,8 @@ fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> Bootstrap
     }
 }
 
-/// Ranges that change, or get another leader, are due twice: they are reported, and may lack replicas.
+/// Returns two queues that each receive every range whose descriptor or leader changes. One is for reports to
+/// the meta group, and the other for checks for missing replicas.
 fn watch_changes(view: &View, audits: &Audits) -> [Arc<Due>; 2] {
     let due = [(); 2].map(|()| Arc::new(Due::default()));
     let notes = due.clone();
@@ -306,7 +311,8 @@ fn watch_changes(view: &View, audits: &Audits) -> [Arc<Due>; 2] {
     due
 }
 
-/// What each worker is made of, with the trace of its writes beside its log and its machine.
+/// Builds the storage, state machine and restored groups of each worker. A worker's storage and state machine
+/// share one write trace.
 fn worker_parts(
     store: &Store,
     restored: Vec<RestoredGroup>,
@@ -329,7 +335,8 @@ fn worker_parts(
     parts.collect()
 }
 
-/// Where the other nodes are: as the options say, else as the meta group told last, else as they were when it began.
+/// Returns the addresses of the nodes. `initial_cluster` takes precedence over the addresses saved in the
+/// cluster file. An isolated copy of a node uses only the addresses of the other copies.
 fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, String> {
     if let Some(copies) = cluster_file.isolated() {
         return copies;
@@ -362,7 +369,8 @@ fn config(
     })
 }
 
-/// Timeouts differ from node to node and from start to start.
+/// Builds the workers' options. The random seed depends on the node ID and the incarnation, so that election
+/// timeouts differ between nodes and between restarts.
 fn worker_options(options: &NodeOptions, incarnation: u64, cluster_file: &ClusterFile) -> WorkerOptions {
     let timing = &options.raft;
     WorkerOptions {

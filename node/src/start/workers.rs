@@ -1,5 +1,6 @@
-//! What a node wraps around its workers: the log and its completions pass `stages::WriteTrace`, which times writes; frames
-//! go to the workers' inboxes.
+//! Adapters between the Raft workers and the rest of the node. They time log writes with
+//! `stages::WriteTrace`, deliver network frames to the workers' inboxes, and check that the workers are
+//! responsive.
 
 use crate::telemetry::stages::WriteTrace;
 use bytes::Bytes;
@@ -14,10 +15,10 @@ use std::time::Duration;
 use store_redb::WorkerStorage;
 use transport_quic::FrameSink;
 
-/// How long a worker may take for a turn.
+/// How long the liveness check waits for a worker to respond.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A worker's log, which tells the trace of writes what passes by.
+/// A worker's log storage that records each submitted batch in the write trace.
 pub(crate) struct TracedStorage {
     pub(crate) log: WorkerStorage,
     pub(crate) trace: Arc<WriteTrace>,
@@ -70,7 +71,7 @@ impl RaftStorage for TracedStorage {
     }
 }
 
-/// Where one worker's completions go, past the trace of writes.
+/// A worker's completion sink that records each durable batch in the write trace.
 pub(crate) struct TracedSink {
     pub(crate) sink: Arc<dyn CompletionSink>,
     pub(crate) trace: Arc<WriteTrace>,
@@ -85,13 +86,13 @@ impl CompletionSink for TracedSink {
     }
 }
 
-/// Where frames go.
+/// Delivers frames from the transport to the workers' inboxes.
 pub(crate) struct Frames(pub(crate) Intake);
 
 impl FrameSink for Frames {
     fn deliver(&self, from: NodeId, frame: Bytes) {
         if let Err(error) = self.0.deliver(from, &frame) {
-            tracing::warn!(from = from.0, %error, "dropped a frame that does not decode");
+            tracing::warn!(from = from.0, %error, "dropped a frame that cannot be decoded");
         }
     }
 
@@ -102,7 +103,8 @@ impl FrameSink for Frames {
     }
 }
 
-/// Asks every worker for a sign of life: a request for a group that does not exist is refused in its next turn.
+/// Checks that every worker is responsive. Sends each one a read for a group that does not exist, which it
+/// rejects in its next turn.
 pub(crate) fn ping(intake: &Intake) -> Result<(), String> {
     let workers = intake.workers() as u64;
     let (sent, answers) = channel();
@@ -118,7 +120,7 @@ pub(crate) fn ping(intake: &Intake) -> Result<(), String> {
     for _ in 0..workers {
         answers
             .recv_timeout(TURN_TIMEOUT)
-            .map_err(|_| "a worker has not taken a turn for a second".to_owned())?;
+            .map_err(|_| "a worker has not responded for a second".to_owned())?;
     }
     Ok(())
 }
@@ -128,7 +130,7 @@ struct Signs(Mutex<Sender<u64>>);
 impl AnswerSink for Signs {
     fn answer(&self, number: u64, _outcome: Outcome) {
         let sender = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Whoever asked may have stopped waiting.
+        // The liveness check may have timed out and dropped the receiver.
         let _ = sender.send(number);
     }
 }

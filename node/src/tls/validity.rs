@@ -1,5 +1,5 @@
-//! Until when a certificate is valid. Reads just that much of X.509's DER; whether the certificate is genuine and
-//! valid now is the TLS library's business.
+//! Reads the expiry time of an X.509 certificate. Parses only as much DER as that requires. The TLS library
+//! verifies the certificate.
 
 use rustls::pki_types::CertificateDer;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +10,8 @@ const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// The end of the certificate's validity; None when the bytes are no certificate, or one from before 1970.
+/// Returns the time at which `certificate` expires. Returns `None` if it cannot be parsed, or has a date
+/// before 1970.
 pub fn valid_until(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     let mut outer = certificate.as_ref();
     let mut whole = element(&mut outer, SEQUENCE)?;
@@ -26,7 +27,8 @@ pub fn valid_until(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     time(&mut validity)
 }
 
-/// Takes the next element, which must have this tag, and returns its content.
+/// Consumes the next DER element of `input` and returns its content. Returns `None` if it is malformed or its
+/// tag is not `tag`.
 fn element<'a>(input: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let (&[found, first], rest) = input.split_first_chunk()?;
     let (length, rest) = match first {
@@ -55,7 +57,8 @@ fn time(input: &mut &[u8]) -> Option<SystemTime> {
     moment(number(text, 0..4)?, text.get(4..)?)
 }
 
-/// `rest` is MMDDHHMMSSZ: the only form that certificates may use.
+/// Converts a year and the `rest` of a DER time to a `SystemTime`. `rest` must have the form `MMDDHHMMSSZ`,
+/// the only one allowed in certificates.
 fn moment(year: u64, rest: &str) -> Option<SystemTime> {
     if rest.len() != 11 || !rest.ends_with('Z') {
         return None;
@@ -70,7 +73,8 @@ fn number(text: &str, range: std::ops::Range<usize>) -> Option<u64> {
     text.get(range)?.parse().ok()
 }
 
-/// Counts from March on, so that the leap day comes last.
+/// Returns the number of days from 1970-01-01 to the given date. The calculation starts each year in March,
+/// so that the leap day comes last.
 fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
     if year < 1970 || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
@@ -98,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_end_is_read_in_both_forms_of_time() {
-        // From `date -u -d ... +%s`.
+        // The expected values come from `date -u -d ... +%s`.
         for (year, month, day, seconds) in [
             (2000, 2, 29, 951_782_400),
             (2026, 11, 23, 1_795_392_000),

@@ -1,4 +1,5 @@
-//! Runs the load: one task per client on one thread, a pacer for the open loop, a progress bar on a terminal.
+//! Runs the benchmark load. Each client is a task, and all share one thread. In an open loop, a separate
+//! pacer thread schedules the requests.
 
 use super::plan::{Operation, Plan, Requests};
 use super::report::{Recorder, Report};
@@ -15,29 +16,29 @@ use tokio::sync::Semaphore;
 use tokio::task::LocalSet;
 use tokio::time::{sleep, sleep_until};
 
-/// A client that was refused waits this long, so that refusals do not become the load.
+/// How long a client pauses after an error, so that fast rejections do not dominate the load.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(5);
-/// How often the progress bar moves.
+/// The interval between updates of the progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-/// The pacer wakes at most this often; requests due in between start together.
+/// The minimum sleep of the pacer. Requests that are scheduled within one sleep start together.
 const PACE_MIN: Duration = Duration::from_micros(100);
 
-/// What all clients share.
+/// The state that all clients of a benchmark run share.
 struct Run {
     target: Target,
     plan: Plan,
     recorder: RefCell<Recorder>,
     start: Instant,
     measure_from: Instant,
-    /// No request begins after this.
+    /// The end of the run, after which no request starts.
     end: Cell<Instant>,
-    /// Open loop: a permit for each request that is due.
+    /// In an open loop, holds one permit for each request whose scheduled time has come.
     due: Arc<Semaphore>,
-    /// Open loop: the number of the next request.
+    /// In an open loop, the sequence number of the next request.
     next: Cell<u64>,
 }
 
-/// Runs the plan. The report, and whether Ctrl-C cut it short.
+/// Runs the benchmark. Returns the report, and `true` if Ctrl-C interrupted the run.
 pub(super) async fn run(target: Target, plan: Plan) -> (Report, bool) {
     let start = Instant::now();
     let measure_from = start + plan.warmup;
@@ -59,7 +60,7 @@ pub(super) async fn run(target: Target, plan: Plan) -> (Report, bool) {
     let watched = tasks.run_until(run.watch()).await;
     let unsent = run.due.available_permits() as u64;
     run.due.close();
-    // Clients that wait for an answer finish within their request's timeout.
+    // Clients with a request in flight finish within the request timeout.
     tasks.await;
     let recorder = run.recorder.replace(Recorder::new());
     let mut report = recorder.into_report(&run.plan, run.target.connections());
@@ -86,13 +87,14 @@ impl Run {
                     .record(operation, intended.elapsed(), outcome);
             }
             if is_error {
-                // pace: an error is not repeated as fast as the machine can.
+                // pace: back off, so that errors do not cause a busy loop.
                 sleep(PAUSE_AFTER_ERROR).await;
             }
         }
     }
 
-    /// When the client's next request begins, or should have; None: it is over.
+    /// Waits until the client may send its next request, and returns the time from which its latency counts.
+    /// Returns `None` when the run is over.
     async fn turn(&self) -> Option<Instant> {
         let Some(rate) = self.plan.rate else {
             let now = Instant::now();
@@ -103,7 +105,8 @@ impl Run {
         (Instant::now() < self.end.get()).then(|| due_at(self.start, rate, number))
     }
 
-    /// Waits for the end, or for Ctrl-C.
+    /// Updates the progress bar until the run finishes or Ctrl-C is pressed. Returns the measured duration
+    /// and CPU time.
     async fn watch(&self) -> Watched {
         let bar = progress_bar(self.end.get() - self.start);
         let mut cpu_before = None;
@@ -158,7 +161,7 @@ fn due_at(start: Instant, rate: u64, number: u64) -> Instant {
     start + Duration::from_nanos(u64::try_from(nanos).expect("a bench ends within centuries"))
 }
 
-/// Drawn on stderr, and only on a terminal.
+/// Creates a progress bar on stderr, which is hidden unless stderr is a terminal.
 fn progress_bar(whole: Duration) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
@@ -167,7 +170,7 @@ fn progress_bar(whole: Duration) -> ProgressBar {
     ProgressBar::new(whole.as_millis() as u64).with_style(style)
 }
 
-/// CPU time of this process so far, user and system, all threads.
+/// Returns the user and system CPU time that all threads of this process have used.
 fn process_cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(
@@ -176,8 +179,8 @@ fn process_cpu() -> Duration {
     )
 }
 
-/// Issues a permit for every request when it is due. A thread of its own: the timers of the clients' runtime are too
-/// coarse, and a busy client must not delay what is due.
+/// Starts a thread that adds a permit to `due` at each request's scheduled time. It needs its own thread
+/// because Tokio's timers are too coarse, and because busy clients must not delay the schedule.
 fn start_pacer(rate: u64, start: Instant, end: Instant, due: Arc<Semaphore>) {
     std::thread::spawn(move || {
         let mut issued = 0;
@@ -191,13 +194,13 @@ fn start_pacer(rate: u64, start: Instant, end: Instant, due: Arc<Semaphore>) {
             if now == end {
                 return;
             }
-            // pace: the progress bar moves at human speed.
+            // pace: wait until the next request is due.
             std::thread::sleep(step);
         }
     });
 }
 
-/// Writes every key once; hands the connections back.
+/// Writes every key once, and returns `target` for the benchmark to reuse.
 pub(super) async fn prefill(target: Target, plan: &Plan) -> Result<Target, Failure> {
     let fill = Rc::new(Fill {
         target,
@@ -217,7 +220,7 @@ pub(super) async fn prefill(target: Target, plan: &Plan) -> Result<Target, Failu
     }
 }
 
-/// What the clients of the prefill share.
+/// The state that all clients share during the prefill.
 struct Fill {
     target: Target,
     plan: Plan,
@@ -239,7 +242,8 @@ impl Fill {
         }
     }
 
-    /// Writing the same pair twice does no harm, so every failure may be tried again.
+    /// Writes one key, retrying on any error because the write is idempotent. Records the last error if all
+    /// attempts fail.
     async fn put(&self, client: usize, (key, value): (&[u8], &[u8])) {
         const ATTEMPTS: usize = 20;
         let mut last = None;
@@ -248,7 +252,7 @@ impl Fill {
                 Ok(_) => return,
                 Err(wrong) => last = Some(wrong),
             }
-            // pace: an error is not repeated as fast as the machine can.
+            // pace: back off, so that errors do not cause a busy loop.
             sleep(PAUSE_AFTER_ERROR).await;
         }
         *self.failed.borrow_mut() = last;
@@ -263,8 +267,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
-    /// Answers every command with +OK, but stands still for `stall` after the first 50. Counts commands by their
-    /// asterisks: values must be empty.
+    /// Answers every command with `+OK`, but pauses for `stall` at the 50th. Counts commands by their
+    /// asterisks, so values must be empty.
     async fn answer_all(mut stream: TcpStream, stall: Duration) {
         let (mut answered, mut bytes) = (0, [0; 4096]);
         while let Ok(length) = stream.read(&mut bytes).await
@@ -297,7 +301,8 @@ mod tests {
             .0
     }
 
-    /// A server that stands still for 300 ms delays every request that was due meanwhile, sent or not.
+    /// A server stall of 300 ms must count towards the latency of every request scheduled during it, even
+    /// those that could not be sent on time.
     #[tokio::test]
     async fn the_open_loop_does_not_omit_what_was_due_during_a_stall() {
         let plan = Plan {
@@ -317,7 +322,8 @@ mod tests {
             late >= 80,
             "only {late} were late, but some 100 were due before the last 100 ms of the stall"
         );
-        // On a busy machine the run ends before the last ones are sent; the stall alone would make 150.
+        // On a busy machine, the run ends before the last requests are sent. Skipping the stalled requests
+        // would leave 150 unsent.
         assert!(report.unsent < 100, "{} were not sent", report.unsent);
     }
 

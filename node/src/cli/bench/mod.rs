@@ -1,6 +1,10 @@
-//! `flotilla bench`: asks a cluster many things for a while and reports rate, latency, errors and its own CPU time.
-//! Closed loop: each client asks again when it has its answer. Open loop (`--rate`): requests are due at fixed times,
-//! and latency counts from then, so that a slow server cannot hide behind a waiting client.
+//! Implements `flotilla bench`, which generates load and reports throughput, latency, errors and its own CPU
+//! time.
+//!
+//! By default the load is a closed loop, in which each client sends its next request when it receives a
+//! response. With `--rate` it is an open loop: requests are scheduled at fixed times, and latency is measured
+//! from the scheduled time. A server stall therefore shows up in the latencies even while all clients are
+//! blocked.
 
 mod load;
 mod plan;
@@ -20,28 +24,29 @@ use target::Target;
 /// Flags of `bench`.
 #[derive(Debug, Args)]
 pub(super) struct BenchArguments {
-    /// The protocol to speak.
+    /// The protocol to use.
     #[arg(long, value_enum, default_value_t)]
     api: Api,
-    /// Do only this [default: put].
+    /// Run only this operation [default: put].
     #[arg(long, value_enum, conflicts_with = "mix")]
     op: Option<Operation>,
-    /// Do these in proportion, like put=20,get=80.
+    /// Run a weighted mix of operations, such as put=20,get=80.
     #[arg(long, value_parser = Mix::parse, value_name = "OP=WEIGHT,...")]
     mix: Option<Mix>,
-    /// Requests outstanding at a time.
+    /// The number of concurrent clients, each with one request in flight.
     #[arg(long, default_value_t = 64, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     clients: u64,
-    /// Connections they share [default: one per endpoint; with --api resp one per client].
+    /// The number of connections that the clients share [default: one per endpoint; with --api resp one per
+    /// client].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     connections: Option<u64>,
-    /// Open loop: requests due per second, whatever the answers do.
+    /// Schedule this many requests per second, regardless of responses (open loop).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     rate: Option<u64>,
-    /// Different keys; they are spread over the prefixes 00..ff.
+    /// The number of distinct keys, which are spread over the prefixes 00 to ff.
     #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// Size of a value.
+    /// The size of each value.
     #[arg(long, default_value = "256", value_name = "SIZE", value_parser = values::size)]
     value_size: u64,
     /// How long to measure.
@@ -50,10 +55,10 @@ pub(super) struct BenchArguments {
     /// How long to run before measuring.
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = values::duration)]
     warmup: Duration,
-    /// Write every key once before.
+    /// Write every key once before the benchmark starts.
     #[arg(long)]
     prefill: bool,
-    /// Starts the choice of operations and keys.
+    /// The seed for the random choice of operations and keys.
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
     /// Password for --api resp.
@@ -68,7 +73,7 @@ pub(super) struct BenchArguments {
     connection: ConnectArguments,
 }
 
-/// The protocol to speak.
+/// The protocol that the benchmark uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Api {
     /// The native protocol over QUIC.
@@ -91,14 +96,14 @@ pub(super) fn run(arguments: &BenchArguments, output: Format) -> Result<(), Fail
     if interrupted {
         return Err(Failure::new(
             Code::Interrupted,
-            "interrupted: the figures cover the time until then",
+            "interrupted: the results cover only the time until the interruption",
         ));
     }
     if report.answered() == 0 {
         let why = report
             .first_error
             .unwrap_or_else(|| "no request was answered in time".to_string());
-        return Err(Failure::new(Code::Failed, format!("nothing worked: {why}")));
+        return Err(Failure::new(Code::Failed, format!("no request succeeded: {why}")));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What the bench does: operations, keys, values. Deterministic for a seed.
+//! Generates the benchmark's operations, keys and values. The same seed gives the same sequence.
 
 use super::Api;
 use clap::ValueEnum;
@@ -14,14 +14,14 @@ pub(super) enum Operation {
     Get,
 }
 
-/// Operations in proportion.
+/// The relative weights of puts and gets in the load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mix {
     put: u64,
     get: u64,
 }
 
-/// Everything about the load but where it goes.
+/// The parameters of the benchmark load, excluding the connections.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) api: Api,
@@ -36,7 +36,7 @@ pub(super) struct Plan {
 }
 
 impl Mix {
-    /// All of one kind.
+    /// Returns a mix that consists only of `operation`.
     pub(super) fn only(operation: Operation) -> Mix {
         match operation {
             Operation::Put => Mix { put: 1, get: 0 },
@@ -44,7 +44,7 @@ impl Mix {
         }
     }
 
-    /// Reads `put=20,get=80`.
+    /// Parses a mix such as `put=20,get=80`.
     pub(super) fn parse(text: &str) -> Result<Mix, String> {
         const WEIGHT_MAX: u64 = 1_000_000;
         let mut mix = Mix { put: 0, get: 0 };
@@ -61,7 +61,7 @@ impl Mix {
             }
         }
         if mix.put + mix.get == 0 {
-            Err("at least one weight must not be 0".to_string())
+            Err("at least one weight must be greater than 0".to_string())
         } else {
             Ok(mix)
         }
@@ -86,7 +86,7 @@ impl fmt::Display for Mix {
     }
 }
 
-/// The requests of one client.
+/// Generates the sequence of requests for one benchmark client.
 pub(super) struct Requests<'a> {
     plan: &'a Plan,
     random: u64,
@@ -94,7 +94,8 @@ pub(super) struct Requests<'a> {
     value: Vec<u8>,
 }
 
-/// Four hexadecimal digits that spread keys over ranges, then the key's number.
+/// The length of a benchmark key: four hexadecimal digits that spread the keys over the ranges, followed by
+/// the key's number.
 pub(super) const KEY_BYTES: usize = 16;
 
 impl<'a> Requests<'a> {
@@ -111,7 +112,7 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// The next operation, its key and the value to put.
+    /// Returns the next operation, its key, and the value to write if it is a put.
     pub(super) fn next(&mut self) -> (Operation, &[u8], &[u8]) {
         let operation = self.plan.mix.choose(split_mix(&mut self.random) >> 16);
         let number = split_mix(&mut self.random) % self.plan.keys;
@@ -120,14 +121,15 @@ impl<'a> Requests<'a> {
         (operation, &self.key, &self.value)
     }
 
-    /// The pair of a key's first write.
+    /// Returns the key and value with which the prefill writes key `number`.
     pub(super) fn first(&mut self, number: u64) -> (&[u8], &[u8]) {
         self.key = key(number);
         self.refresh_value();
         (&self.key, &self.value)
     }
 
-    /// Values differ from request to request, at a cost that does not depend on their size.
+    /// Randomizes the first eight bytes of the value, so that values differ between requests at a cost that
+    /// is independent of their size.
     fn refresh_value(&mut self) {
         let fresh = split_mix(&mut self.random).to_le_bytes();
         let length = fresh.len().min(self.value.len());
@@ -135,7 +137,8 @@ impl<'a> Requests<'a> {
     }
 }
 
-/// Neighbouring numbers go to different prefixes, and every prefix gets as many.
+/// Returns the key for `number`. Consecutive numbers get different prefixes, so that keys are spread evenly
+/// over all prefixes.
 pub(super) fn key(number: u64) -> [u8; KEY_BYTES] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let spread = |number: u64| number.wrapping_mul(167) & 0xff;
@@ -191,11 +194,7 @@ pub(super) mod tests {
         assert!(counts.values().all(|count| *count == 2));
         assert_eq!(&key(0x1f)[2..], b"0000000000001f");
         let finer: BTreeSet<_> = (0..100_000).map(|number| key(number)[..4].to_vec()).collect();
-        assert_eq!(
-            finer.len(),
-            1 << 16,
-            "there is a key for each of many ranges, too"
-        );
+        assert_eq!(finer.len(), 1 << 16, "every four-digit prefix has a key, too");
     }
 
     #[test]

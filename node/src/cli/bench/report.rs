@@ -1,17 +1,18 @@
-//! What came out: counts, latencies, CPU time; and how it is shown.
+//! Records the benchmark's counts and latencies, and formats the results as text or JSON.
 
 use super::super::output::{Align, Format, json_list, table};
 use super::Api;
 use super::plan::{Operation, Plan};
 use super::target::Wrong;
+use crate::placement::words::counted;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Latencies of one operation in microseconds, and its count.
+/// A histogram of the latencies of one kind of operation, in microseconds.
 pub(super) struct Latencies(Histogram<u64>);
 
-/// Latencies beyond this count as this much.
+/// The highest latency that the histogram can hold. Longer latencies are recorded as this value.
 const LATENCY_MAX: Duration = Duration::from_secs(120);
 
 impl Latencies {
@@ -25,13 +26,13 @@ impl Latencies {
         self.0.saturating_record(micros.max(1));
     }
 
-    /// p50, p90, p99, p99.9 and the maximum.
+    /// Returns the p50, p90, p99, p99.9 and maximum latencies in microseconds.
     fn quantiles(&self) -> [u64; 5] {
         [0.5, 0.9, 0.99, 0.999, 1.0].map(|q| self.0.value_at_quantile(q))
     }
 }
 
-/// What the clients saw.
+/// The latencies and error counts of all clients' requests.
 pub(super) struct Recorder {
     puts: Latencies,
     gets: Latencies,
@@ -81,7 +82,7 @@ impl Recorder {
         self.first_error.get_or_insert(text);
     }
 
-    /// Requests that took longer than this.
+    /// Returns the number of successful requests that took longer than `latency`.
     #[cfg(test)]
     pub(super) fn count_above(&self, latency: Duration) -> u64 {
         let micros = latency.as_micros() as u64;
@@ -89,21 +90,21 @@ impl Recorder {
         above(&self.puts) + above(&self.gets)
     }
 
-    /// Requests answered so far.
+    /// Returns the number of successful requests so far.
     pub(super) fn answered(&self) -> u64 {
         self.puts.0.len() + self.gets.0.len()
     }
 }
 
-/// The whole result.
+/// The results of a benchmark run.
 pub(super) struct Report {
     pub(super) plan: Plan,
     pub(super) connections: usize,
-    /// How long was measured.
+    /// The duration of the measurement, excluding the warm-up.
     pub(super) measured: Duration,
-    /// CPU time of this process while it measured, user and system.
+    /// The user and system CPU time of this process during the measurement.
     pub(super) cpu: Duration,
-    /// Open loop: requests that were due and never sent, because all clients were waiting.
+    /// The number of open-loop requests that were scheduled but never sent, because all clients were busy.
     pub(super) unsent: u64,
     pub(super) recorder: Recorder,
     pub(super) first_error: Option<String>,
@@ -137,15 +138,15 @@ impl Report {
     fn text(&self) -> String {
         let (plan, recorder) = (&self.plan, &self.recorder);
         let mut lines = vec![format!(
-            "{} over {}, {} clients on {} connections, {}, {} keys, values of {} bytes",
+            "{} over {}, {} on {}, {}, {}, values of {}",
             plan.mix,
             api(plan.api),
-            plan.clients,
-            self.connections,
+            counted(plan.clients, "client"),
+            counted(self.connections, "connection"),
             plan.rate
                 .map_or("closed loop".to_string(), |rate| format!("open loop at {rate}/s")),
-            plan.keys,
-            plan.value_size,
+            counted(plan.keys as usize, "key"),
+            counted(plan.value_size, "byte"),
         )];
         let seconds = self.measured.as_secs_f64();
         let (answered, per_second) = (self.answered(), self.per_second());
@@ -223,7 +224,7 @@ impl Report {
     }
 }
 
-/// Three decimals: the rest is noise.
+/// Rounds `number` to three decimal places, because further digits are noise.
 fn rounded(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
@@ -236,7 +237,7 @@ fn api(api: Api) -> &'static str {
 }
 
 impl Recorder {
-    /// The report of what was recorded.
+    /// Converts the recorded results into a report. The caller fills in `measured`, `cpu` and `unsent`.
     pub(super) fn into_report(mut self, plan: &Plan, connections: usize) -> Report {
         Report {
             plan: plan.clone(),

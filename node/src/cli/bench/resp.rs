@@ -1,5 +1,6 @@
-//! As much of a Redis client as the bench needs: requests of any number of callers share a connection, replies come
-//! back in order. Not reconnected: a lost connection fails its callers from then on.
+//! A minimal pipelining Redis client for the benchmark. Any number of callers can share a connection, and
+//! replies arrive in request order. The client does not reconnect, so all calls fail once the connection is
+//! lost.
 
 use bytes::{Buf, BytesMut};
 use std::collections::VecDeque;
@@ -11,20 +12,20 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 
-/// One connection; it ends when this is dropped.
+/// A Redis connection, which is closed when this value is dropped.
 pub(super) struct RespClient {
     shared: Arc<Shared>,
     task: AbortHandle,
 }
 
-/// A reply, as far as the bench cares.
+/// A Redis reply, reduced to what the benchmark needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// Done, or a value.
+    /// A successful reply: a status, an integer or a value.
     Fine,
-    /// No such key.
+    /// A null reply, which means that the key does not exist.
     Nil,
-    /// The server's own words.
+    /// An error reply, with the server's message.
     Error(String),
 }
 
@@ -80,7 +81,7 @@ impl RespClient {
         }
     }
 
-    /// Sends a command; None: the connection was lost before the reply.
+    /// Sends a command and waits for its reply. Returns `None` if the connection is lost first.
     pub(super) async fn call(&self, arguments: &[&[u8]]) -> Option<Reply> {
         let (sender, receiver) = oneshot::channel();
         {
@@ -144,14 +145,16 @@ async fn read(shared: &Shared, mut reader: OwnedReadHalf) -> Result<()> {
         while let Some(reply) = parse(&mut bytes)? {
             let waiting = shared.lock().waiting.pop_front();
             let waiting = waiting.ok_or(ErrorKind::InvalidData)?;
-            // A caller that timed out is gone; its reply still takes its place in the order.
+            // The caller may have timed out. Its reply is then discarded, which keeps the later replies in
+            // order.
             let _ = waiting.send(reply);
         }
         bytes.reserve(16 << 10);
     }
 }
 
-/// Takes one whole reply off the front, None if it is not all there.
+/// Removes one complete reply from the front of `bytes` and returns it. Returns `None` if more bytes are
+/// needed.
 fn parse(bytes: &mut BytesMut) -> Result<Option<Reply>> {
     let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Where the load goes: native or Redis connections, and one request over one of them.
+//! Opens the benchmark's native or Redis connections, and sends single requests over them.
 
 use super::super::connect::connect_pool;
 use super::super::profile::{DEV_DIRECTORY, Profile};
@@ -16,21 +16,21 @@ pub(super) enum Target {
     Resp(Vec<RespClient>, Duration),
 }
 
-/// How a request went wrong.
+/// The way in which a benchmark request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wrong {
-    /// It definitely had no effect.
+    /// The request was rejected, and definitely had no effect.
     Refused(String),
-    /// Nobody knows.
+    /// The write may or may not have taken effect.
     Unknown,
-    /// A read took too long.
+    /// A read timed out.
     TimedOut,
-    /// Anything else.
+    /// The request failed with any other error.
     Failed(String),
 }
 
 impl Target {
-    /// Opens all connections, each to the next endpoint.
+    /// Opens all connections, assigning them to the endpoints in turn.
     pub(super) async fn connect(arguments: &BenchArguments) -> Result<Target, Failure> {
         match arguments.api {
             Api::Native => Ok(Target::Native(native(arguments).await?)),
@@ -45,7 +45,7 @@ impl Target {
         }
     }
 
-    /// One request. Whether the key of a get was there; a put always finds its key.
+    /// Sends one request. Returns `false` for a get of a missing key, and `true` for any other success.
     pub(super) async fn ask(
         &self,
         client: usize,
@@ -124,7 +124,7 @@ async fn resp(arguments: &BenchArguments) -> Result<Vec<RespClient>, Failure> {
             .await
             .map_err(|error| {
                 Failure::new(Code::CannotConnect, format!("cannot connect: {at}: {error}"))
-                    .hint("--api resp wants endpoints of Redis clients, like 127.0.0.1:6380")
+                    .hint("--api resp needs the nodes' Redis addresses as endpoints, such as 127.0.0.1:6380")
             })?;
         clients.push(client);
     }

@@ -1,8 +1,10 @@
-//! `flotilla debug isolate`: prepares a copy of a data directory to run beside the cluster that it was copied from.
+//! Implements `flotilla debug isolate`, which prepares a copy of a data directory to run beside its original
+//! cluster.
 //!
-//! A copy knows the addresses of the original nodes, from `cluster.json` and from the meta group. It would connect to them, and be refused
-//! or, if its original is down, take that node's place. The mark that this command writes replaces all those addresses. It is in the
-//! directory and not an option, so that no later start can omit it.
+//! A copy knows the addresses of the original nodes, from `cluster.json` and from the meta group. It would
+//! connect to them and be rejected or, if its original is down, take that node's place. This command writes a
+//! marker that overrides all of those addresses. The marker is stored in the data directory instead of being
+//! an option, so that no later start can omit it.
 
 use super::{LogDirectory, open, open_cluster_file};
 use crate::cli::output::{self, Format, json_list};
@@ -27,7 +29,7 @@ pub(in crate::cli) struct IsolateArguments {
 pub(super) fn run(arguments: &IsolateArguments, format: Format) -> Result<(), Failure> {
     let IsolateArguments { data_dir, log, nodes } = arguments;
     let copies = members(nodes).map_err(|why| Failure::new(Code::Usage, format!("--nodes: {why}")))?;
-    let offline = open(&log.files(data_dir))?; // its lock keeps a node from starting meanwhile
+    let offline = open(&log.files(data_dir))?; // the store's lock prevents a node from starting
     let node = offline.identity().node;
     if !copies.iter().any(|(id, _)| *id == node) {
         let message = format!(

@@ -1,26 +1,37 @@
-//! `flotilla debug recover` restores service after ranges have permanently lost most or all of their replicas. `collect` describes a stopped
-//! node (`info.rs`), `plan` decides what happens to each range (`planner.rs`), and `apply` writes that into a node's log (`change.rs`).
-//! The running nodes do the rest (`cluster/recovery.rs`).
+//! Implements `flotilla debug recover`, which restores service after ranges have permanently lost most or all
+//! of their replicas.
 //!
-//! **How.** A surviving replica gets a membership at the end of its log in which it is the only voter. Raft uses the last membership in
-//! the log, committed or not, so the replica elects itself at the next start and commits its whole log. `ranges/replicate.rs` then adds
-//! replicas. Ordinary `Thaw`, `Decline` and `Split` entries end merges and cut ranges to size. Keys without any copy get a new range.
+//! `collect` describes a stopped node (`info.rs`), `plan` decides what happens to each range (`planner.rs`),
+//! and `apply` writes those changes to a node's log (`change.rs`). The running nodes do the rest
+//! (`cluster/recovery.rs`).
 //!
-//! The range's other remaining replicas get the same membership behind their last committed entry, marked as committed. They apply it at
-//! the next start and are deleted like any removed replica (`worker/lifecycle.rs`, R5 and R7). A tombstone blocks a replica that has not
-//! been created yet.
+//! # How it works
 //!
-//! **Why it is safe.**
-//! * *Atomic*: all changes to a node's replicas are one record of its log (`Offline::amend`). A second run recognises them.
-//! * *The log could have arisen normally*: a leader of a new term could have written these entries. So a start needs no special rule for
-//!   joint memberships, unapplied changes, splits or snapshots.
-//! * *Old majorities cannot win here*: the new term is a million above any known one, so no remaining replica votes for an old log.
-//! * *The lost nodes are refused*, and exit when a recovered node tells them so. This is written first. It is no guarantee: lost nodes
-//!   that are started together serve each other's clients until they reach a recovered node.
-//! * *No id is used twice*: new ranges get ids far above all known ones, and the meta group skips to behind them.
+//! `apply` appends a membership entry to the log of a surviving replica, in which that replica is the only
+//! voter. Raft uses the last membership in the log, committed or not, so the replica elects itself at the
+//! next start and commits its whole log. `ranges/replicate.rs` then adds replicas. Ordinary `Thaw`, `Decline`
+//! and `Split` entries abort merges and trim ranges. Keys without any copy get a new range.
+//!
+//! The range's other remaining replicas get the same membership after their last committed entry, marked as
+//! committed. They apply it at the next start and are deleted like any removed replica (multiraft's rules R5
+//! and R7). A tombstone blocks a replica that has not been created yet.
+//!
+//! # Safety argument
+//!
+//! * *The change is atomic.* All changes to a node's replicas are one record of its log (`Offline::amend`). A
+//!   second run recognises them.
+//! * *The log could have arisen normally.* A leader of a new term could have written these entries, so a
+//!   start needs no special rule for joint memberships, unapplied changes, splits or snapshots.
+//! * *Old majorities cannot win.* The new term is a million above any known one, so no remaining replica
+//!   votes for an old log.
+//! * *The lost nodes are rejected*, and exit when a recovered node rejects them. The list of lost nodes is
+//!   written first. This is not a guarantee, because lost nodes that are started together serve clients until
+//!   they reach a recovered node.
+//! * *No ID is used twice.* New ranges get IDs far above all known ones, and the meta group skips past them.
 //! * *A plan applies only to the store that it was made from*, with the same last record.
 //!
-//! Writes that only the lost nodes had are gone. Entries at the end of a surviving log take effect, even if no client got a reply.
+//! Writes that only the lost nodes had are gone. Entries at the end of a surviving log take effect, even if
+//! no client got a reply.
 
 use super::{LogDirectory, open};
 use crate::cli::output::{self, Format, KeyFormat};
@@ -53,7 +64,8 @@ mod unused;
 const INFO: &str = "RecoveryInfo";
 const PLAN: &str = "RecoveryPlan";
 
-/// The size of the largest file that is read. A replica takes less than a kilobyte unless its keys are long.
+/// The maximum size of a file that `plan` or `apply` reads. A replica takes less than a kilobyte unless its
+/// keys are long.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug, Subcommand)]
@@ -86,7 +98,7 @@ pub(in crate::cli) struct PlanArguments {
     /// Delete ranges that were merged away, even if they hold the last copy of their keys.
     #[arg(long)]
     drop_merged: bool,
-    /// How keys are written.
+    /// The format in which keys are printed.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
 }
@@ -129,11 +141,16 @@ pub(super) fn run(command: &RecoverCommand, output: Format) -> Result<(), Failur
     }
 }
 
-/// Makes a plan, and rejects it if `apply` would. Files that are each valid can still contradict each other.
+/// Makes a plan and validates it as `apply` would, because files that are each valid can still contradict
+/// each other.
 fn checked_plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: bool) -> Result<Plan, Failure> {
     let plan = planner::plan(infos, lost, drop_merged)?;
     plan.check().map_err(|why| {
-        Failure::new(Code::Usage, format!("the files give no valid plan: {why}")).hint("collect them again")
+        Failure::new(
+            Code::Usage,
+            format!("the files do not produce a valid plan: {why}"),
+        )
+        .hint("collect them again")
     })?;
     Ok(plan)
 }
@@ -152,9 +169,9 @@ fn collect(data_dir: &Path, log: &LogDirectory) -> Result<Info, Failure> {
     Info::of(&offline, &ClusterFile::open(directory, offline.identity().node)?)
 }
 
-/// As JSON, with its kind.
+/// Serializes `what` as JSON, adding the fields `apiVersion` and `kind`.
 fn write(kind: &str, what: &impl Serialize) -> String {
-    let mut text = serde_json::to_value(what).expect("plain data always has a text");
+    let mut text = serde_json::to_value(what).expect("plain data always serializes");
     text["apiVersion"] = "v1".into();
     text["kind"] = kind.into();
     text.to_string()
@@ -170,8 +187,8 @@ fn read<T: Document>(kind: &str, path: &Path) -> Result<T, Failure> {
     };
     let text = text.ok_or_else(|| format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20));
     text.and_then(|text| parse(kind, &text)).map_err(|why| {
-        let message = format!("{at} is not what {made_by} prints: {why}");
-        Failure::new(Code::Usage, message).hint("name that file, or make it anew")
+        let message = format!("{at} is not valid output of {made_by}: {why}");
+        Failure::new(Code::Usage, message).hint("pass a file from that command, or create it again")
     })
 }
 
@@ -185,7 +202,7 @@ fn read_at_most(path: &Path, most: u64) -> std::io::Result<Option<Vec<u8>>> {
     Ok((text.len() as u64 <= most).then_some(text))
 }
 
-/// Decodes and checks a document of this kind. The error says what is wrong with it.
+/// Decodes and validates a JSON document of the given `kind`. The error describes the problem.
 fn parse<T: Document>(kind: &str, text: &[u8]) -> Result<T, String> {
     #[derive(Deserialize)]
     struct Header {
@@ -194,7 +211,7 @@ fn parse<T: Document>(kind: &str, text: &[u8]) -> Result<T, String> {
     let header: Header = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if header.kind.as_deref() != Some(kind) {
         return Err(format!(
-            "it is of kind {}",
+            "its kind is {}",
             header.kind.as_deref().unwrap_or("nothing")
         ));
     }

@@ -64,13 +64,13 @@ fn open_store(arguments: &ApplyArguments) -> Result<Offline, Failure> {
     let data_dir = &arguments.data_dir;
     if !data_dir.is_dir() {
         let message = format!("{} is not a directory", data_dir.display());
-        return Err(Failure::new(Code::NotFound, message).hint("name the node's data directory"));
+        return Err(Failure::new(Code::NotFound, message).hint("pass the node's data directory"));
     }
     let files = arguments.log.files(data_dir);
     if let Some(file) = files.unconverted() {
-        let message = format!("{} is of an older version", file.display());
+        let message = format!("{} has the format of an older version", file.display());
         return Err(Failure::new(Code::Conflict, message)
-            .hint("start the node once with this version, which converts it, and stop it"));
+            .hint("start the node once with this version to convert the file, then stop it"));
     }
     let offline = open(&files)?;
     if !arguments.yes {
@@ -80,7 +80,8 @@ fn open_store(arguments: &ApplyArguments) -> Result<Offline, Failure> {
     Offline::open_to_amend(&files).map_err(failure)
 }
 
-/// Returns the plan's record of this store.
+/// Returns the plan's record of this store. Fails if the plan is for another cluster, or was made without
+/// this store.
 fn find_node<'a>(plan: &'a Plan, offline: &Offline) -> Result<&'a Seen, Failure> {
     let identity = offline.identity();
     if plan.cluster != identity.cluster.to_string() {
@@ -88,7 +89,7 @@ fn find_node<'a>(plan: &'a Plan, offline: &Offline) -> Result<&'a Seen, Failure>
             "the plan is for cluster {}, but this node belongs to {}",
             plan.cluster, identity.cluster
         );
-        return Err(Failure::new(Code::Conflict, message).hint("name a plan of this cluster"));
+        return Err(Failure::new(Code::Conflict, message).hint("pass a plan that was made for this cluster"));
     }
     let (node, file) = (identity.node.0, hex(&offline.file_uuid()));
     let seen = plan
@@ -112,7 +113,8 @@ fn find_changes(plan: &Plan, offline: &Offline, meta_commands: &[Command]) -> Re
     changes(plan, &stored, meta_commands)
 }
 
-/// Returns the number of blocks of ids that this node's replica of the meta group must skip if the group continues with it.
+/// Returns the number of ID blocks that the meta group must skip if it continues with this node's replica,
+/// and 0 otherwise.
 fn skipped_blocks(plan: &Plan, offline: &Offline) -> Result<u64, Failure> {
     let is_here =
         meta_descriptor(plan).is_some_and(|meta| meta.replica_on(offline.identity().node).is_some());
@@ -123,7 +125,7 @@ fn skipped_blocks(plan: &Plan, offline: &Offline) -> Result<u64, Failure> {
     let next_id = meta::contents(&meta_rows(offline, &found.restored)?).next_id;
     let blocks = blocks_between(next_id, plan.next_id).ok_or_else(|| {
         let why = format!(
-            "its next id {} is too far above the group's next id {next_id}",
+            "its next ID {} is too far above the group's next ID {next_id}",
             plan.next_id
         );
         does_not_fit(GroupId::META, &why)
@@ -138,7 +140,7 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
     };
     let mut commands = Vec::new();
     if let Some(new) = &plan.new_meta {
-        // A node that is missing here joins at its start.
+        // A node that is missing from this list joins when it starts.
         let mut nodes = notes.nodes();
         for id in new.left.iter().copied().map(NodeId).chain([node]) {
             nodes.entry(id).or_default();
@@ -151,7 +153,8 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
             ranges: vec![Described(descriptor)],
         });
     } else {
-        // The group may have forgotten grants, so it must skip these ids before it serves any request.
+        // The group may have lost records of granted IDs, so it must skip these IDs before it serves any
+        // request.
         let count = GRANT_IDS_MAX;
         commands.extend((0..blocks).map(|_| Command::Grant { node, count }));
     }

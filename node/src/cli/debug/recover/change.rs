@@ -1,4 +1,5 @@
-//! Turns a plan into the births, entries and tombstones for one node's log. Pure. `recover.rs` explains why they are safe.
+//! Converts a plan into the new replicas, entries and tombstones to write to one node's log. It does no I/O.
+//! `recover.rs` explains why these changes are safe.
 
 use super::check::GENERATIONS_BEHIND_MAX;
 use super::info::Parent;
@@ -19,8 +20,9 @@ use multiraft::{
 };
 use std::collections::BTreeMap;
 
-/// The new membership is written this many times more than `Survivor::behind` requires, because the lost nodes may have reached
-/// generations that no file shows. Each membership entry raises the generation by one.
+/// The number of membership entries to write in addition to those that `Survivor::behind` requires. Each
+/// entry raises the range's generation by one, and the lost nodes may have reached generations that no file
+/// shows.
 const GENERATIONS: u64 = 8;
 
 /// The contents of a stopped node's store.
@@ -31,22 +33,22 @@ pub(super) struct Stored<'a> {
     pub(super) merge_rows: &'a dyn Fn(&RestoredGroup) -> Result<MergeRows, Failure>,
 }
 
-/// The changes on one node.
+/// The changes that a plan makes on one node.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) list: Vec<Change>,
-    /// The part that has not been written before.
+    /// The changes that still have to be written, excluding those from an earlier run.
     pub(super) batch: LogBatch,
 }
 
-/// The change of one replica.
+/// The change that a plan makes to one replica.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) group: GroupId,
-    /// `None` if the node has no replica of the range.
+    /// The ID of the affected replica, or `None` if the node has no replica of the range.
     pub(super) replica: Option<ReplicaId>,
     pub(super) effect: Effect,
-    /// An earlier run has written it.
+    /// Whether an earlier run of `apply` has already written this change.
     pub(super) is_done: bool,
 }
 
@@ -119,7 +121,7 @@ struct Writer<'a> {
     stored: &'a Stored<'a>,
     meta_commands: &'a [Command],
     changes: Changes,
-    /// The generations that the replicas so far have made up for.
+    /// The total number of generations by which the replicas processed so far must catch up.
     behind: u64,
 }
 
@@ -193,7 +195,8 @@ impl<'a> Writer<'a> {
         });
     }
 
-    /// Counts generations that a replica makes up for, and fails before their entries would take too much memory.
+    /// Adds `behind` to the total number of generations to catch up. Fails if the entries for them would take
+    /// too much memory.
     fn count_behind(&mut self, group: GroupId, behind: u64) -> Result<(), Failure> {
         self.behind = self.behind.saturating_add(behind);
         if self.behind > GENERATIONS_BEHIND_MAX {
@@ -302,7 +305,8 @@ impl<'a> Writer<'a> {
         }))
     }
 
-    /// Adds the birth to the batch, and returns the replica as a start would find it.
+    /// Adds the creation of a replica to the batch, and returns the replica as the next start would restore
+    /// it.
     fn birth(&mut self, birth: Birth) -> RestoredGroup {
         self.changes.batch.births.push(birth.clone());
         RestoredGroup {
@@ -320,8 +324,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Splits off the ranges that are salvaged from this replica, and the keys from `trim` on. Parts that belong to other ranges get a
-    /// tombstone, so the split drops their rows.
+    /// Splits off the new ranges that take their data from this replica, and the keys from `trim` on. Parts
+    /// that belong to other ranges get a tombstone, so the split drops their rows.
     fn split(&mut self, tail: &mut Tail, trim: Option<(&Key, u64)>) -> Result<(), Failure> {
         let (node, whole) = (self.stored.node, Range::of(&tail.replay.range).span);
         let salvaged = self.salvaged_from(tail.replay.range.group);
@@ -366,7 +370,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Creates an empty range or a new meta group. The split of its source creates a salvaged range.
+    /// Creates an empty range or a new meta group. A range that takes its data from an outdated replica is
+    /// only listed here, because a split of that replica creates it.
     fn create(&mut self, id: u64, range: &Range, host: Host) -> Result<(), Failure> {
         let (group, replica) = (GroupId(id), ReplicaId(host.replica));
         let is_deleted = self
@@ -411,7 +416,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Ends the replica's log with a committed membership that lacks the replica, so that the next start deletes it.
+    /// Appends a committed membership that excludes the replica to its log, so that the next start deletes
+    /// it.
     fn leave(&mut self, found: &RestoredGroup, survivor: Option<&Survivor>) -> Result<(), Failure> {
         let (group, restored) = (found.group, &found.restored);
         let (replica, node, term) = match survivor {
@@ -448,7 +454,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Deletes the replicas below `lowest`, and keeps them from being created.
+    /// Writes a tombstone that deletes the group's replicas with IDs below `lowest`, and prevents them from
+    /// being created.
     fn delete(&mut self, group: GroupId, lowest: ReplicaId, survivor: Option<NodeId>) {
         let is_done = self
             .stored
@@ -474,7 +481,7 @@ impl<'a> Writer<'a> {
 
 /// Entries of a new term that replace the end of a replica's log.
 struct Tail {
-    /// The range after the entries so far.
+    /// The state of the range after applying the entries added so far.
     replay: Replay,
     replica: ReplicaId,
     term: Term,
@@ -513,7 +520,8 @@ impl Tail {
         }
     }
 
-    /// Gives up the merges that the range is part of. No process is left that would finish them.
+    /// Appends entries that abort the merges in which the range takes part, because no process is left to
+    /// finish them.
     fn end_merges(&mut self, thaws: bool) {
         if let Some(frozen) = self.replay.frozen().filter(|_| thaws) {
             self.command(Merge::Thaw { frozen: frozen.at }.encode());
@@ -523,7 +531,7 @@ impl Tail {
         }
     }
 
-    /// Returns the write, as if `leader` had been elected in the new term.
+    /// Converts the entries into a log write, as if `leader` had been elected in the new term.
     fn write(self, leader: ReplicaId) -> GroupWrite {
         GroupWrite {
             group: self.replay.range.group,

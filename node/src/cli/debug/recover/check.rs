@@ -1,5 +1,6 @@
-//! Checks the files that `plan` and `apply` read, because an operator may have edited them. The rest of the recovery relies on these
-//! bounds for its arithmetic. `change.rs` checks what depends on a node's store.
+//! Validates the files that `plan` and `apply` read, because an operator may have edited them. The rest of
+//! the recovery relies on these bounds for its arithmetic. `change.rs` performs the checks that depend on a
+//! node's store.
 
 use super::info::{Info, Place, Replica};
 use super::plan::{Item, Plan, Survivor, Verdict};
@@ -12,15 +13,17 @@ use std::collections::BTreeSet;
 
 const META: u64 = GroupId::META.0;
 
-/// The highest id, term, index or generation. It is half of the highest that Raft messages can carry, so sums cannot overflow.
+/// The highest accepted ID, term, index or generation. It is half of the highest value that Raft messages can
+/// carry, so sums cannot overflow.
 const NUMBER_MAX: u64 = 1 << 59;
 
-/// The most generations that the replicas of one node make up for together. Each one takes an entry in a log.
+/// The maximum total number of generations by which a recovery advances the replicas of one node. Each
+/// generation takes one log entry.
 pub(super) const GENERATIONS_BEHIND_MAX: u64 = 1 << 20;
 
-/// A file of a recovery.
+/// A JSON document that the recovery reads: the output of `collect` or of `plan`.
 pub(super) trait Document: DeserializeOwned {
-    /// Returns an error that names the first impossible value.
+    /// Validates the document. The error describes the first invalid value.
     fn check(&self) -> Result<(), String>;
 }
 
@@ -56,7 +59,7 @@ fn replica(found: &Replica) -> Result<(), String> {
     for unborn in &found.unborn {
         require(
             unborn.id > META && unborn.id != found.id,
-            "a split reuses the id of a range",
+            "a split reuses the ID of a range",
         )?;
         numbers(
             "id",
@@ -133,7 +136,7 @@ fn item(item: &Item, nodes: &BTreeSet<u64>) -> Result<(), String> {
     }
     if let Some(host) = item.host {
         require(item.range.is_some(), "it is created without keys")?;
-        require(item.id >= META && host.replica > 0, "it is created with the id 0")?;
+        require(item.id >= META && host.replica > 0, "it is created with the ID 0")?;
         numbers("id", [host.replica])?;
         numbers("term", [host.term])?;
     }
@@ -175,7 +178,9 @@ fn range(id: u64, Range { span, generation }: &Range) -> Result<(), String> {
     )?;
     match (id == META, span.contains(&span.start)) {
         (true, true) => Err("the meta group cannot have keys".to_owned()),
-        (false, false) => Err(format!("the end of range {id} is not behind its start")),
+        (false, false) => Err(format!(
+            "the end key of range {id} is not greater than its start key"
+        )),
         _ => Ok(()),
     }
 }
@@ -192,7 +197,7 @@ fn numbers(name: &str, values: impl IntoIterator<Item = u64>) -> Result<(), Stri
     }
 }
 
-/// Returns the ids as a set, or an error if one occurs twice.
+/// Returns `ids` as a set, or an error if an ID occurs twice.
 fn distinct(name: &str, mut ids: impl Iterator<Item = u64>) -> Result<BTreeSet<u64>, String> {
     let mut seen = BTreeSet::new();
     match ids.find(|id| !seen.insert(*id)) {

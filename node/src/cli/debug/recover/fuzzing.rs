@@ -1,4 +1,4 @@
-//! The files of a recovery as functions of bytes, for fuzzers and for the tests that replay their corpus.
+//! Fuzz targets for the files of a recovery, also used by the tests that replay the fuzzers' corpus.
 
 use super::change::{Stored, changes, meta_descriptor};
 use super::info::Info;
@@ -34,7 +34,8 @@ impl RecoveryFiles {
         true
     }
 
-    /// Returns the files of two nodes, with a map, an unapplied split, a merge and a barred replica.
+    /// Returns seed inputs: the files of two nodes, with a range map, an unapplied split, a merge and a
+    /// quarantined replica.
     pub fn info_seeds() -> Vec<Vec<u8>> {
         vec![
             [FIRST_INFO, SECOND_INFO].join("\0").into_bytes(),

@@ -1,4 +1,5 @@
-//! The output of `collect`: each replica of a stopped node as it would be once its whole log is applied. This file only reads.
+//! The output of `collect`, which describes each replica of a stopped node as it would be after applying its
+//! whole log. This module never modifies the store.
 
 use super::replay::{Absorb, MergeRows, Replay, has_state, in_force, last, needs_data, unapplied};
 use super::span::Range;
@@ -15,26 +16,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use store_redb::Offline;
 
-/// The row by which a replica knows that it is barred (`apply/audits.rs`).
+/// The key of the row that marks a replica as quarantined (`apply/audits.rs`).
 const BARRED: &[u8] = &[0x00, 0x02];
 
-/// The first row behind those that a group keeps for itself.
+/// The exclusive upper bound of the keys of a group's internal rows.
 const OWN_ROWS_END: &[u8] = &[0x01];
 
-/// A node.
+/// The state of one stopped node, as `collect` prints it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Info {
     pub(super) cluster: String,
     pub(super) node: u64,
-    /// The uuid of its state file.
+    /// The UUID of the node's state file, in hexadecimal.
     pub(super) file: String,
-    /// The newest record of its log: whatever changes a replica adds one.
+    /// The number of the last record in the node's log. Every change to a replica adds a record.
     pub(super) last_record: u64,
-    /// By range: the lowest replica that may still come to live there.
+    /// The lowest replica ID that may still be created on the node, by range ID.
     pub(super) tombstones: BTreeMap<u64, u64>,
     pub(super) items: Vec<Replica>,
-    /// `None` in a file of an older version, which also lacks the other fields that have defaults.
+    /// Information from the node's `cluster.json`. `None` in a file from an older version, which also lacks
+    /// the other fields that have defaults.
     #[serde(default)]
     pub(super) notes: Option<Notes>,
 }
@@ -43,39 +45,42 @@ pub(super) struct Info {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Notes {
-    /// All nodes that this node has heard of.
+    /// The IDs of all nodes that this node knows.
     pub(super) nodes: BTreeSet<u64>,
     pub(super) left: BTreeSet<u64>,
     /// Nodes that an earlier recovery declared lost.
     pub(super) lost: BTreeSet<u64>,
-    /// The generation of the meta group's descriptor that this node heard last.
+    /// The generation of the last descriptor of the meta group that this node received.
     pub(super) meta_generation: u64,
 }
 
-/// A replica on a node.
+/// The collected state of one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Replica {
-    /// The range.
+    /// The ID of the replica's range.
     pub(super) id: u64,
     pub(super) replica: u64,
     pub(super) term: u64,
     pub(super) last: Place,
     pub(super) commit: u64,
     pub(super) applied: u64,
-    /// Who is in the group, as the end of the log says.
+    /// The last membership in the replica's log.
     pub(super) members: Members,
-    /// False: it was only asked for its vote so far.
+    /// Whether the replica has data. `false` if it was created by a message, such as a vote request, and has
+    /// not received a snapshot yet.
     pub(super) has_state: bool,
-    /// Its state differed from that of most others: it does nothing.
+    /// Whether the replica is quarantined, because its state differed from that of the majority. A
+    /// quarantined replica is inactive.
     pub(super) is_barred: bool,
-    /// None: it has no state.
+    /// The replica's key span and generation, or `None` if it has no data.
     pub(super) range: Option<Range>,
-    /// Ranges that its log splits off, and that begin to exist on this node when that is applied.
+    /// The ranges that unapplied splits in the replica's log will create on this node.
     pub(super) unborn: Vec<Unborn>,
-    /// Neighbours that its log absorbs behind the last checkpoint.
+    /// The merges of right neighbours that the replica's log contains after the last checkpoint.
     pub(super) absorbs: Vec<Absorb>,
-    /// Of the meta group: the newest generation that it knows of each range; None: that was merged away.
+    /// For a replica of the meta group, the newest known generation of each range, or `None` if that range
+    /// was merged away.
     pub(super) generations: BTreeMap<u64, Option<u64>>,
     /// The left neighbour, if this range is frozen for a merge.
     #[serde(default)]
@@ -86,10 +91,11 @@ pub(super) struct Replica {
     /// All ranges that were merged into this one, directly or through others.
     #[serde(default)]
     pub(super) absorbed: BTreeSet<u64>,
-    /// The state of the meta group, if this is one of its replicas.
+    /// The state of the meta group, if this replica belongs to it.
     #[serde(default)]
     pub(super) meta: Option<MetaState>,
-    /// Set by the planner for a replica that exists only as a split in its parent's log.
+    /// The split that will create this replica. Set only by the planner, for a replica that does not exist
+    /// yet.
     #[serde(skip)]
     pub(super) parent: Option<Parent>,
 }
@@ -106,7 +112,7 @@ pub(super) struct Parent {
 #[serde(rename_all = "camelCase")]
 pub(super) struct MetaState {
     pub(super) map: Vec<MappedRange>,
-    /// The lowest id that has not been granted.
+    /// The lowest ID that the meta group has not granted yet.
     pub(super) next_id: u64,
     /// All nodes, including those that have left.
     pub(super) nodes: BTreeSet<u64>,
@@ -121,11 +127,11 @@ pub(super) struct MetaState {
 pub(super) struct MappedRange {
     pub(super) id: u64,
     pub(super) range: Range,
-    /// The node of each replica.
+    /// The node ID of each replica, by replica ID.
     pub(super) nodes: BTreeMap<u64, u64>,
 }
 
-/// An entry of a log. The one that is further by Raft's rule is greater.
+/// The term and index of a log entry. Values are ordered by Raft's rule for which log is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Place {
     pub(super) term: u64,
@@ -139,14 +145,14 @@ impl From<EntryId> for Place {
     }
 }
 
-/// A membership.
+/// The membership of a Raft group, as replica IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Members {
     pub(super) voters: BTreeSet<u64>,
-    /// Not empty: most of these must agree, too.
+    /// The outgoing voters of a joint membership. If there are any, decisions also need a majority of them.
     pub(super) outgoing: BTreeSet<u64>,
     pub(super) learners: BTreeSet<u64>,
-    /// Where each of them lives.
+    /// The node ID of each member, by replica ID.
     pub(super) nodes: BTreeMap<u64, u64>,
 }
 

@@ -1,7 +1,8 @@
-//! The plan of a recovery, as `plan -o json` prints it and `apply` reads it. `planner.rs` computes it.
+//! The types of a recovery plan, which `plan -o json` prints and `apply` reads. `planner.rs` computes the
+//! plan.
 //!
-//! Fields with defaults are missing in plans of older versions. An older version rejects a plan that has the verdict `trimmed` or `created`,
-//! so it never applies half of one.
+//! Fields with defaults are missing in plans from older versions. An older version rejects a plan that has
+//! the verdict `trimmed` or `created`, so it never applies only part of one.
 
 use super::info::{Parent, Place};
 use super::span::{Range, Span};
@@ -9,14 +10,15 @@ use crate::meta::Settings;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A recovered replica's term exceeds every known term by this much. The lost nodes cannot have held so many elections without the
-/// others, so no remaining replica ever votes for one of them.
+/// The amount by which a recovered replica's term exceeds every known term. The lost nodes cannot have held
+/// this many elections on their own, so no remaining replica ever votes for one of them.
 pub(super) const TERMS: u64 = 1 << 20;
 
-/// Each new range reserves this many ids: its own, its replica's, and two for the keys behind it when it is cut out of another range.
+/// The number of IDs reserved for each new range: one for the range, one for its replica, and two for the
+/// keys after it when it is split out of another range.
 pub(super) const IDS_PER_RANGE: u64 = 4;
 
-/// The changes to make on all nodes.
+/// A recovery plan, which lists the changes to make on all remaining nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Plan {
@@ -25,30 +27,33 @@ pub(super) struct Plan {
     pub(super) lost: BTreeSet<u64>,
     /// The remaining nodes, as they were when the plan was made.
     pub(super) nodes: Vec<Seen>,
-    /// Keys of which no usable copy is left. Each span gets an empty range. `None` if some nodes have no file and are not lost.
+    /// The key spans of which no usable copy is left. Each gets an empty range. `None` if some nodes have no
+    /// collected file and are not declared lost.
     pub(super) gaps: Option<Vec<Span>>,
     pub(super) items: Vec<Item>,
     /// Every span that has lost data or may have, in key order.
     #[serde(default)]
     pub(super) losses: Vec<Loss>,
-    /// Ids below this one are in use, or the lost nodes may have used them.
+    /// The lowest ID that is safe to use. Lower IDs are in use, or the lost nodes may have used them.
     #[serde(default)]
     pub(super) next_id: u64,
-    /// The initial state of the meta group, if it is created anew.
+    /// The initial state of the meta group, if the recovery creates a new one.
     #[serde(default)]
     pub(super) new_meta: Option<NewMeta>,
-    /// Some files were collected by an older version, so the plan lacks the map and the state of merges.
+    /// Whether an older version collected some of the files, in which case the plan lacks the range map and
+    /// the state of merges.
     #[serde(default)]
     pub(super) has_old_files: bool,
     /// Copies of lost keys on remaining nodes that the recovery cannot use, and therefore deletes or overwrites.
     #[serde(default)]
     pub(super) unused_copies: Vec<UnusedCopy>,
-    /// No file has a replica of the meta group that is certain to be current, so ranges and nodes may exist that the plan does not know.
+    /// Whether ranges and nodes unknown to the plan may exist, because no collected replica of the meta group
+    /// is certain to be current.
     #[serde(default)]
     pub(super) may_miss_ranges: bool,
 }
 
-/// Keys that a replica holds, and that the recovery takes from an older copy or not at all.
+/// A replica's copy of a key span that the recovery discards, using an older copy or an empty range instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct UnusedCopy {
     #[serde(flatten)]
@@ -62,19 +67,21 @@ pub(super) struct UnusedCopy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Obstacle {
-    /// Its state differed from that of the other replicas.
+    /// The replica is quarantined, because its state differed from that of the other replicas.
     Barred,
-    /// Its log removes it from its range, so the next start deletes it before it reaches any entry of the recovery.
+    /// The replica's log removes it from its range, so the next start deletes it before it reaches any entry
+    /// of the recovery.
     Removed,
-    /// Its range was merged away.
+    /// The replica's range was merged into another range.
     MergedAway,
-    /// Its log has a split or a merge that the recovery cannot complete.
+    /// The replica's log has a split or a merge that the recovery cannot complete.
     Unfinished,
-    /// Its range is deleted or continues with another replica, and a split cannot move the first key to a new range.
+    /// The replica's range is deleted or continues with another replica, and a split cannot move its first
+    /// key to a new range.
     Outdated,
 }
 
-/// The identity and state of a node's store.
+/// The identity and last log record of a node's store at the time of `collect`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Seen {
@@ -92,15 +99,16 @@ pub(super) struct Item {
     pub(super) verdict: Verdict,
     /// The replica that becomes the only voter, if the range is recovered or trimmed.
     pub(super) survivor: Option<Survivor>,
-    /// Ranges that a split in the log will create without a majority. Only files of an older version leave any.
+    /// The ranges that a split in the log will create without a majority. Empty unless an older version
+    /// collected the files.
     pub(super) unborn: Vec<u64>,
-    /// The first replica, if the range is created.
+    /// The range's first replica, if the recovery creates the range.
     #[serde(default)]
     pub(super) host: Option<Host>,
     /// An unused id under which a trimmed range splits off the keys that newer ranges own.
     #[serde(default)]
     pub(super) trim_id: Option<u64>,
-    /// All replicas of the range are deleted.
+    /// Whether the recovery deletes all replicas of the range.
     #[serde(default)]
     pub(super) is_deleted: bool,
 }
@@ -112,7 +120,8 @@ pub(super) enum Verdict {
     Works,
     /// The range continues with one replica.
     Recovered,
-    /// The range continues with one replica, and gives up the keys from the first one on that a newer range owns.
+    /// The range continues with one replica, and drops all keys starting at the first one that a newer range
+    /// owns.
     Trimmed,
     /// The recovery creates the range.
     Created,
@@ -130,24 +139,27 @@ pub(super) enum Verdict {
 pub(super) struct Survivor {
     pub(super) node: u64,
     pub(super) replica: u64,
-    /// The end of its log. The whole log is committed, up to `cut`.
+    /// The last entry of the replica's log. The recovery commits the whole log, except for the entries
+    /// dropped by `cut`.
     pub(super) last: Place,
-    /// The entries from this one on are dropped, because they would absorb a neighbour that has thawed.
+    /// The index from which entries are dropped, because they would merge in a neighbour that has since been
+    /// unfrozen.
     pub(super) cut: Option<u64>,
-    /// The distance to the highest generation that any range with some of its keys is known to have had.
+    /// The number of generations by which the replica lags the highest known generation of any range that
+    /// held some of its keys.
     pub(super) behind: u64,
-    /// The last entry that is known to have been committed.
+    /// The index of the last entry that is known to be committed.
     pub(super) commit: u64,
-    /// The lost nodes may have acknowledged writes that no other node has.
+    /// Whether the lost nodes may have acknowledged writes that no remaining node has.
     pub(super) may_miss_writes: bool,
-    /// The term in which it continues.
+    /// The new term in which the replica continues.
     pub(super) term: u64,
     /// The other replicas on remaining nodes, which are deleted.
     pub(super) ends: Vec<End>,
-    /// The range has its majority, and is recovered only because the plan depends on its log.
+    /// Whether the range still has a majority, and is recovered only because the plan depends on its log.
     #[serde(default)]
     pub(super) has_majority: bool,
-    /// If the range is frozen for a merge, it thaws.
+    /// Whether the recovery unfreezes the range if it is frozen for a merge.
     #[serde(default)]
     pub(super) thaws: bool,
     /// The split that creates the replica, if the node has not applied it yet.
@@ -158,7 +170,7 @@ pub(super) struct Survivor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct End {
     pub(super) node: u64,
-    /// This replica and every lower one are deleted.
+    /// The highest replica ID to delete on the node. Replicas of the range with lower IDs are deleted too.
     pub(super) replica: u64,
 }
 
@@ -186,12 +198,12 @@ pub(super) struct Loss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Missing {
-    /// No usable copy is left. [`Plan::unused_copies`] lists the others.
+    /// No usable copy of the keys is left. [`Plan::unused_copies`] lists any unusable ones.
     Everything,
     /// The remaining copy is from before a split, a merge or a change of replicas, so all later writes are missing.
     LaterWrites,
-    /// The lost nodes were a majority, so they may have acknowledged writes that the remaining copy lacks. These are all writes since
-    /// its node was last in step with them, which may be long ago.
+    /// The lost nodes were a majority, so they may have acknowledged writes that the remaining copy lacks.
+    /// This affects all writes since its node was last up to date, which may be long ago.
     LastWrites,
 }
 
@@ -202,7 +214,7 @@ pub(super) struct NewMeta {
     pub(super) settings: Settings,
     /// The labels that operators have set, by node.
     pub(super) labels: BTreeMap<u64, BTreeMap<String, String>>,
-    /// Nodes that have left, whose ids must not be used again.
+    /// The nodes that have left the cluster, whose IDs must not be reused.
     pub(super) left: BTreeSet<u64>,
     /// Ranges that the old meta group recorded as merged away, and that hold the last copy of their keys.
     pub(super) revived: BTreeSet<u64>,

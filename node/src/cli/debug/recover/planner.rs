@@ -1,13 +1,19 @@
-//! Decides what happens to each range, so that every key has exactly one range afterwards. Pure. The steps are:
+//! Decides what happens to each range in a recovery, so that every key belongs to exactly one range
+//! afterwards.
+//!
+//! The planner does no I/O. It works in these steps:
 //!
 //! 1. A range without a majority continues with its best replica.
-//! 2. Where ranges overlap, the newer one keeps the keys. The older one is trimmed, or deleted if it loses its first key.
-//! 3. Keys without a range are cut out of outdated replicas that still hold them. The remaining keys get empty ranges.
-//! 4. Each changed range gets a generation above that of every range that ever had one of its keys, as far as the files show. The map and
-//!    the route tables ignore it otherwise.
+//! 2. Where ranges overlap, the newer one keeps the keys. The older one is trimmed, or deleted if it loses
+//!    its first key.
+//! 3. Keys without a range are split out of outdated replicas that still hold them. The remaining keys get
+//!    empty ranges.
+//! 4. Each changed range gets a generation above that of every range known to have held one of its keys.
+//!    Otherwise the meta group's range map and the route tables would ignore it.
 //!
-//! A range that has its majority is recovered too if the plan depends on its log, for example to end a merge. That loses nothing, because
-//! its best replica has every committed entry. If some nodes have no file and are not lost, only steps 1 and 4 are safe.
+//! A range that has its majority is recovered too if the plan depends on its log, for example to abort a
+//! merge. That loses nothing, because its best replica has every committed entry. If some nodes have no
+//! collected file and are not declared lost, only steps 1 and 4 are safe.
 
 use super::info::{Info, Replica, Unborn};
 use super::plan::{Host, IDS_PER_RANGE, Item, Loss, Missing, NewMeta, Plan, Seen, TERMS, Verdict};
@@ -24,14 +30,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const META: u64 = GroupId::META.0;
 
-/// New ids start this far above all known ones, because lost nodes may have used ids that no file mentions. A meta group that has kept its
-/// majority skips the distance in whole blocks while it grants ids to others. The half block keeps those grants away from the new ids.
+/// The gap between the highest known ID and the first new one, because lost nodes may have used IDs that no
+/// file mentions. A meta group that has kept its majority skips the gap in whole blocks while it also grants
+/// IDs to nodes. The extra half block keeps those grants away from the new IDs.
 const ID_DISTANCE: u64 = 16 * GRANT_IDS_MAX + GRANT_IDS_MAX / 2;
 
-/// The most generations that a replica passes through while it gives up its data and is deleted.
+/// The maximum number of generations that an outdated replica goes through while its data is split off and it
+/// is deleted.
 const LEAVING_GENERATIONS: u64 = 8;
 
-/// Makes the plan. Without `lost`, all known nodes that have no file count as lost.
+/// Computes the recovery plan from the collected files. If `lost` is `None`, all known nodes without a file
+/// count as lost.
 pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: bool) -> Result<Plan, Failure> {
     let survey = Survey::of(infos, lost)?;
     let mut planner = Planner {
@@ -42,7 +51,9 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
         next_id: survey.next_id().saturating_add(ID_DISTANCE),
     };
     if planner.next_id > u64::MAX / 2 {
-        return Err(Failure::new(Code::Usage, "the files contain impossible ids").hint("collect them again"));
+        return Err(
+            Failure::new(Code::Usage, "the files contain IDs that are too large").hint("collect them again"),
+        );
     }
     planner.judge()?;
     planner.resolve_overlaps(drop_merged)?;
@@ -98,7 +109,8 @@ struct Planner<'a> {
     items: BTreeMap<u64, Item>,
     /// See [`NewMeta::revived`].
     revived: BTreeSet<u64>,
-    /// Working ranges that have been absorbed, and that the running cluster will delete. They must not thaw.
+    /// Ranges with a majority that have already been merged into a neighbour. The running cluster will delete
+    /// them, so they must not be unfrozen.
     ending: BTreeSet<u64>,
     next_id: u64,
 }
@@ -113,7 +125,7 @@ impl<'a> Planner<'a> {
     }
 
     fn item(&mut self, id: u64) -> &mut Item {
-        self.items.get_mut(&id).expect("the id is from the items")
+        self.items.get_mut(&id).expect("the ID is from the items")
     }
 
     /// Returns the data ranges that serve after the recovery, as far as that is decided.
@@ -132,7 +144,8 @@ impl<'a> Planner<'a> {
         ids.filter_map(|id| Some(survey.best(*id)?.1)).collect()
     }
 
-    /// Makes a range that has its majority continue with its best replica alone.
+    /// Marks range `id` to continue with its best replica as the only voter. Does nothing if the range
+    /// already has another verdict or is about to be deleted.
     fn recover(&mut self, id: u64) -> Result<(), Failure> {
         if self.works(id) && !self.ending.contains(&id) {
             let survivor = self.survey.survivor(id)?;
@@ -156,7 +169,8 @@ impl<'a> Planner<'a> {
             };
             self.items
                 .insert(id, Item::new(id, best.range.clone(), Verdict::Works));
-            // An earlier plan was applied on some nodes only. The replicas that it missed could elect a second leader.
+            // Detect an earlier plan that was applied on only some nodes. The replicas that it missed could
+            // elect a second leader.
             let was_missed = |(_, other): (u64, &Replica)| {
                 other.is_usable()
                     && !best.members.nodes.contains_key(&other.replica)
@@ -172,8 +186,9 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Drops an uncommitted `Absorb` if the lost nodes committed a `Decline` in its place. Otherwise keys would have two owners, and the
-    /// writes that the neighbour took after it thawed would be lost.
+    /// Drops an uncommitted `Absorb` entry if the lost nodes committed a `Decline` in its place. Otherwise
+    /// keys would have two owners, and the writes that the neighbour accepted after it was unfrozen would be
+    /// lost.
     fn cut_declined(&mut self) {
         let survey = self.survey;
         for id in survey.ids() {
@@ -199,8 +214,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the ranges that a serving range has absorbed. Their ids cannot serve again: a later merge would find them absorbed
-    /// already, and delete them without copying their rows.
+    /// Returns the ranges that have been merged into a serving range. Their IDs cannot serve again, because a
+    /// later merge would consider them merged already and delete them without copying their rows.
     fn absorbed(&self) -> BTreeSet<u64> {
         let mut all = BTreeSet::new();
         for (id, _) in self.served() {
@@ -293,8 +308,9 @@ impl<'a> Planner<'a> {
         item.unborn.clear();
     }
 
-    /// Refuses to recover an outdated replica whose keys the map shows on a node without a file. That node may still serve them, and the
-    /// raised generation would make the outdated copy replace its range in the map.
+    /// Fails if the plan would recover an outdated replica whose keys, according to the range map, are on a
+    /// node without a file. That node may still serve them, and the raised generation would let the outdated
+    /// copy replace its range in the map.
     fn check_uncollected_owners(&self) -> Result<(), Failure> {
         let survey = self.survey;
         for (id, range) in self.served().filter(|(id, _)| !self.works(*id)) {
@@ -306,7 +322,8 @@ impl<'a> Planner<'a> {
                     "the remaining replica of range {id} is outdated, and node {node} may have a newer copy of its keys"
                 );
                 return Err(Failure::new(Code::Conflict, message).hint(
-                    "stop that node and collect there, too; or name it with --lost if it is lost for good",
+                    "stop that node and run `collect` there too, or list it in --lost if it is lost \
+                     permanently",
                 ));
             }
         }
@@ -331,12 +348,14 @@ impl<'a> Planner<'a> {
         Span::default().without(spans)
     }
 
-    /// Creates ranges from the parts of outdated replicas that lie in gaps, newest data first. A split cannot move a range's first key.
+    /// Creates ranges for unserved keys from the outdated replicas that still hold them, newest data first.
+    /// Skips a part that starts at the replica's first key, because a split cannot move that key.
     fn salvage(&mut self) -> Result<(), Failure> {
         let survey = self.survey;
         let sources = survey.all().filter(|(node, found)| {
             let survivor = self.items.get(&found.id).and_then(|item| item.survivor.as_ref());
-            // A source commits its whole log, so each split in it must be one that takes effect anyway.
+            // A source replica commits its whole log, so every split in that log must be one that takes
+            // effect anyway.
             let takes_effect = |unborn: &Unborn| {
                 let child = self.items.get(&unborn.id).and_then(|item| item.survivor.as_ref());
                 let is_needed = child.is_some_and(|child| child.node == *node && child.parent.is_some());
@@ -369,7 +388,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Creates an empty range in each gap, and returns the gaps.
+    /// Creates an empty range for each key span that no range serves, and returns those spans.
     fn fill_gaps(&mut self) -> Vec<Span> {
         let gaps = self.gaps();
         for (gap, node) in gaps.iter().zip(self.hosts().into_iter().cycle()) {
@@ -406,7 +425,8 @@ impl<'a> Planner<'a> {
         );
     }
 
-    /// Recovers the working side of each merge whose other side is changed, so that `apply` can end the merge in both logs.
+    /// Recovers each range with a majority whose merge partner is changed by the plan, so that `apply` can
+    /// abort the merge in both logs.
     fn end_merges(&mut self) -> Result<(), Failure> {
         // Files of an older version do not show a freeze, so any range whose left neighbour is gone may be frozen.
         let created = self
@@ -439,7 +459,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Adds the ranges that only the meta group knows, and marks those without a usable replica for deletion.
+    /// Adds the ranges that only the meta group knows to the plan, and marks ranges without a usable replica
+    /// for deletion.
     fn list_gone_ranges(&mut self, gaps: Option<&[Span]>) {
         let survey = self.survey;
         let Some(gaps) = gaps else { return };
@@ -479,7 +500,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Refuses to delete the last copy of some keys.
+    /// Fails if the plan would delete a merged-away range that holds the last copy of some keys.
     fn check_merged(&self) -> Result<(), Failure> {
         let merged = self
             .items
@@ -503,7 +524,8 @@ impl<'a> Planner<'a> {
         Err(Failure::new(Code::Conflict, message).hint(hint))
     }
 
-    /// Recovers the working ranges that the map would ignore, and those that depend on a split in a changed log.
+    /// Recovers the ranges with a majority that the range map would ignore as outdated, and those that depend
+    /// on a split in a changed log.
     fn recover_dependent(&mut self, history: &History) -> Result<(), Failure> {
         for best in self.working() {
             let range = best.range.as_ref().filter(|_| best.id != META);
@@ -525,7 +547,8 @@ impl<'a> Planner<'a> {
             .served()
             .filter_map(|(id, _)| Some((id, survey.best(id)?.1.parent?.id)));
         let children: Vec<(u64, u64)> = children.collect();
-        // A recovered child makes its parent recovered, and that makes its siblings recovered.
+        // Make two passes, because recovering a child recovers its parent, which in turn recovers its
+        // siblings.
         for (child, parent) in children.iter().chain(&children) {
             if !self.works(*child) || !self.works(*parent) {
                 self.recover(*child)?;
@@ -535,7 +558,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Marks the frozen ranges that thaw although lost replicas of the left neighbour may have absorbed them and taken writes to their keys.
+    /// Flags possible write loss for frozen ranges that the plan unfreezes, if lost replicas of the left
+    /// neighbour may have completed the merge and accepted writes to their keys.
     fn mark_undone_merges(&mut self) {
         let survey = self.survey;
         for id in survey.ids() {
@@ -574,7 +598,8 @@ impl<'a> Planner<'a> {
         losses
     }
 
-    /// Creates a new meta group if none is left, or if the old one would have the nodes delete a revived range.
+    /// Plans a new meta group if no replica of the old one is usable, or if the old one would make the nodes
+    /// delete a merged-away range that the plan keeps.
     fn replace_meta(&mut self) -> Option<NewMeta> {
         let survey = self.survey;
         let exists = self.items.get(&META).is_some_and(|item| item.served().is_some());
@@ -583,7 +608,7 @@ impl<'a> Planner<'a> {
         }
         let host = Host {
             node: self.hosts()[0],
-            replica: self.take_id() + IDS_PER_RANGE - 1, // a new meta group grants the ids above its replica's
+            replica: self.take_id() + IDS_PER_RANGE - 1, // a new meta group grants IDs above its replica ID
             term: survey.new_term(META),
             source: None,
         };
@@ -639,28 +664,31 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns `true` if this range shows that the neighbour thawed. A frozen range keeps its generation, and a range that is split off the
-/// left one after the merge has a higher generation than the merge gave.
+/// Returns `true` if `range` proves that the right neighbour in `absorb` was unfrozen instead of merged. A
+/// frozen range keeps its generation, and a range that is split off after the merge has a higher generation
+/// than the merged range.
 fn has_thawed(absorb: &Absorb, id: u64, range: &Range) -> bool {
     let is_its_part =
         range.span.overlaps(&absorb.right.span) && range.generation <= absorb.left.generation + 1;
     range.generation > absorb.right.generation && (id == absorb.id || is_its_part)
 }
 
-/// Returns `true` if the map rejects `range` while it holds `mapped`.
+/// Returns `true` if the meta group's range map rejects `range` as outdated while it holds `mapped`.
 fn is_newer((mapped_id, mapped): (u64, &Range), (id, range): (u64, &Range)) -> bool {
     mapped.generation >= range.generation + u64::from(mapped_id == id) && mapped.span.overlaps(&range.span)
 }
 
-/// The descriptors that the map or a route table may hold after the start.
+/// The range descriptors that the range map or a route table may hold after the restart. Recovered ranges
+/// need higher generations than these.
 struct History {
-    /// The maps of all replicas of the meta group.
+    /// The entries of the range maps of all collected replicas of the meta group.
     mapped: Vec<(u64, Range)>,
-    /// Deleted ranges that give up their data first, with the generation that they reach meanwhile.
+    /// The deleted ranges whose data is split off first, each with the generation that it reaches in the
+    /// process.
     leftovers: Vec<Range>,
-    /// The spans and generations of all replicas.
+    /// The spans and generations of all collected replicas.
     stored: Vec<Range>,
-    /// The highest generation by range, including that of the meta group.
+    /// The highest known generation of each range, including the meta group, by range ID.
     generations: BTreeMap<u64, u64>,
     /// The highest generation of a gone range whose keys are unknown, because an older version collected the map.
     unplaced: u64,
@@ -719,7 +747,7 @@ impl History {
         }
     }
 
-    /// Returns the entries of the map that make it reject this range.
+    /// Returns the entries of the range map that make the meta group reject `range` as outdated.
     fn newer(&self, id: u64, range: &Range) -> impl Iterator<Item = &Range> {
         let mapped = self.mapped.iter();
         let newer = mapped.filter(move |(other, theirs)| is_newer((*other, theirs), (id, range)));
@@ -732,7 +760,7 @@ impl History {
         leftovers.filter(|theirs| theirs.generation >= range.generation && theirs.span.overlaps(&range.span))
     }
 
-    /// Returns the highest generation of this range and of all ranges that had some of these keys.
+    /// Returns the highest known generation of range `id` and of all ranges that overlapped `span`.
     fn highest(&self, id: u64, span: &Span) -> u64 {
         let own = self.generations.get(&id).copied().unwrap_or_default();
         if id == META {

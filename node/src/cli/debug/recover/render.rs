@@ -80,7 +80,7 @@ fn row(plan: &Plan, item: &Item, keys: KeyFormat) -> Vec<String> {
     ]
 }
 
-/// Returns the bounds of a span, to follow the word "keys".
+/// Formats the bounds of a span for use after the word "keys", as in "from `a` to `b`".
 fn describe_span(Span { start, end }: &Span, keys: KeyFormat) -> String {
     let end = end.as_ref().map(|end| format!("to `{}`", keys.show(&end.0)));
     format!(
@@ -120,7 +120,7 @@ fn describe_loss(plan: &Plan, loss: &Loss, keys: KeyFormat) -> String {
     }
 }
 
-/// Returns the risks that an operator can still avoid before applying the plan.
+/// Returns warnings about the risks that an operator can still avoid before applying the plan.
 pub(super) fn warnings(plan: &Plan, keys: KeyFormat) -> Vec<String> {
     let mut text: Vec<String> = plan
         .unused_copies
@@ -154,7 +154,7 @@ pub(super) fn warnings(plan: &Plan, keys: KeyFormat) -> Vec<String> {
 
 fn describe_copy(copy: &UnusedCopy, keys: KeyFormat) -> String {
     let why = match copy.reason {
-        Obstacle::Barred => "is barred, so its data may be wrong",
+        Obstacle::Barred => "is quarantined (barred), so its data may be wrong",
         Obstacle::Removed => "was removed from its range",
         Obstacle::MergedAway => "belongs to a range that was merged away",
         Obstacle::Unfinished => "is outdated and has an unfinished split or merge",
@@ -180,7 +180,8 @@ fn range_remarks(plan: &Plan) -> Vec<String> {
         let id = item.id;
         if let Some(cut) = item.survivor.as_ref().and_then(|survivor| survivor.cut) {
             text.push(format!(
-                "Range {id} drops its entries from {cut} on: they were never committed, and belong to a merge that was given up."
+                "Range {id} drops its entries from index {cut} on, because they were never committed and \
+                 belong to an aborted merge."
             ));
         }
         if !item.unborn.is_empty() {
@@ -214,7 +215,7 @@ fn cluster_remarks(plan: &Plan) -> Vec<String> {
                     .to_owned()
             }
             false => format!(
-                "the old one would delete the last copy of ranges that it knows as merged ({})",
+                "the old one would delete the last copy of ranges that it has recorded as merged ({})",
                 listed(new.revived.iter().copied())
             ),
         };
@@ -237,7 +238,8 @@ fn cluster_remarks(plan: &Plan) -> Vec<String> {
             .iter()
             .filter(|item| item.survivor.is_some() || item.host.is_some());
         text.push(format!(
-            "Ranges that start with one replica and get more by themselves: {}. Writes that were never answered may have taken effect.",
+            "Ranges that start with one replica and get more automatically: {}. Writes that were never \
+             acknowledged may have taken effect.",
             alone.count()
         ));
         let nodes = if plan.lost.len() == 1 { "Node" } else { "Nodes" };
@@ -299,7 +301,7 @@ pub(super) fn changes(changes: &[Change], plan: &Plan, format: Format) -> String
     let refused = match plan.lost.is_empty() {
         true => "No node is declared lost.".to_owned(),
         false => format!(
-            "Nodes that are refused from now on: {}",
+            "Nodes that are declared lost and rejected from now on: {}",
             listed(plan.lost.iter().copied())
         ),
     };

@@ -1,7 +1,9 @@
-//! Computes a range's bounds and merge state from its log without a running node. It follows `apply.rs`.
+//! Computes a range's bounds and merge state from its log, without a running node. The logic mirrors the
+//! node's state machine in `node/src/apply.rs`.
 //!
-//! The data is ignored, unless the range's clock is being repaired. Such a range rejects splits and merges until the repair has visited all
-//! keys, so the replay must then apply every command in order to know at which entry the repair ends.
+//! The replay ignores user data, unless the range's clock is being repaired. Such a range rejects splits and
+//! merges until the repair has visited all keys, so the replay must then apply every command to find the
+//! entry at which the repair completes.
 
 use super::span::Range;
 use crate::exit::{Code, Failure};
@@ -20,7 +22,8 @@ use std::collections::BTreeMap;
 /// The rows in which a range records its merges and clock repairs, or all of its rows if [`needs_data`] says so.
 pub(super) type MergeRows = BTreeMap<Bytes, Bytes>;
 
-/// Returns `true` if a clock repair is unfinished at the last checkpoint, or the log behind it orders one.
+/// Returns `true` if the replay needs all rows of the range, because a clock repair is unfinished at the last
+/// checkpoint or starts after it.
 pub(super) fn needs_data(found: &RestoredGroup, rows: &MergeRows) -> bool {
     let is_repair = |entry: &Entry| matches!(&entry.payload, Payload::Command(_, payload) if Repair::decode(payload).is_some());
     found.group != GroupId::META
@@ -44,9 +47,9 @@ pub(super) struct Replay {
     pub(super) children: Vec<(Index, NewRange)>,
     pub(super) absorbs: Vec<Absorb>,
     pub(super) repairs: Repairs,
-    /// `rows` has all rows of the range, and commands are applied to them.
+    /// Whether `rows` holds all rows of the range, in which case commands are applied to them.
     has_data: bool,
-    /// The first rows of each range that was split off, if `has_data` is set.
+    /// The initial rows of each range that was split off. Only filled if `has_data` is set.
     pub(super) child_rows: BTreeMap<GroupId, MergeRows>,
 }
 
@@ -100,7 +103,7 @@ impl Replay {
         Frozen::load(&self.rows)
     }
 
-    /// Follows `apply/clock_repairs.rs`.
+    /// Applies a command entry, handling clock repairs in the same way as `apply/clock_repairs.rs`.
     fn command(&mut self, index: Index, stamp: Stamp, payload: &[u8]) {
         if let Some(repair) = Repair::decode(payload) {
             if self.frozen().is_none() && !is_taking(&self.rows) {
@@ -164,7 +167,7 @@ impl Replay {
         }
     }
 
-    /// Removes the rows of these keys, and returns them.
+    /// Removes the rows of the keys in `span`, and returns them.
     fn take_rows(&mut self, span: kv::Span<'_>) -> MergeRows {
         let mut taken = MergeRows::new();
         for (start, end) in rows_of(span) {
@@ -176,7 +179,7 @@ impl Replay {
     }
 }
 
-/// Returns the id of the last entry in the log.
+/// Returns the ID of the last entry in the log.
 pub(super) fn last(restored: &Restored) -> EntryId {
     restored
         .entries
@@ -204,19 +207,19 @@ pub(super) fn has_state(found: &RestoredGroup) -> bool {
     !found.descriptor.is_empty()
 }
 
-/// Returns the entries behind the last checkpoint.
+/// Returns the log entries after the last checkpoint.
 pub(super) fn unapplied(restored: &Restored) -> impl Iterator<Item = &Entry> {
     let entries = restored.entries.iter();
     entries.filter(|entry| entry.id.index > restored.applied)
 }
 
-/// An entry by which a range takes the keys of its right neighbour.
+/// A log entry that merges a range's right neighbour into it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Absorb {
     pub(super) index: u64,
-    /// The range before it.
+    /// The span and generation of the left range before the merge.
     pub(super) left: Range,
-    /// The neighbour, and what it was when it froze.
+    /// The ID of the right neighbour. `right` is its span and generation when it was frozen.
     pub(super) id: u64,
     pub(super) right: Range,
 }

@@ -6,7 +6,7 @@ use crate::options::values::unhex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A key, written as everywhere in our JSON.
+/// A key, which is serialized like all keys in Flotilla's JSON output: as `{"utf8": ...}` or `{"hex": ...}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "Value", into = "Value")]
 pub(super) struct Key(pub(super) Vec<u8>);
@@ -26,7 +26,9 @@ impl TryFrom<Value> for Key {
             (Some(text), _) => Some(text.as_bytes().to_vec()),
             (None, digits) => digits.and_then(unhex).map(|bytes| bytes.to_vec()),
         };
-        bytes.map(Key).ok_or("a key is {\"utf8\":...} or {\"hex\":...}")
+        bytes
+            .map(Key)
+            .ok_or("a key must be {\"utf8\":...} or {\"hex\":...}")
     }
 }
 
@@ -34,7 +36,7 @@ impl TryFrom<Value> for Key {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Span {
     pub(super) start: Key,
-    /// `None` stands for the end of the key space.
+    /// The exclusive upper bound, or `None` for the end of the key space.
     pub(super) end: Option<Key>,
 }
 

@@ -10,7 +10,7 @@ use multiraft::{GroupId, SplitChild};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The state of a member's node.
+/// The status of the node that hosts a member of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Home {
     Lost,
@@ -19,17 +19,17 @@ enum Home {
     Collected,
 }
 
-/// The files of all remaining nodes.
+/// The combined view of the files collected from all remaining nodes.
 pub(super) struct Survey<'a> {
     pub(super) infos: BTreeMap<u64, &'a Info>,
     pub(super) lost: BTreeSet<u64>,
-    /// Nodes that left the cluster before.
+    /// The nodes that had left the cluster before the recovery.
     pub(super) left: BTreeSet<u64>,
-    /// Every node is either lost or has a file.
+    /// Whether every known node is either lost or has a collected file.
     pub(super) is_complete: bool,
-    /// No file is from an older version.
+    /// Whether all files have the full details, which is not the case if an older version collected one.
     pub(super) is_detailed: bool,
-    /// By range, then by node.
+    /// All collected replicas, by range ID and then by node ID.
     replicas: BTreeMap<u64, BTreeMap<u64, Replica>>,
 }
 
@@ -42,14 +42,18 @@ impl<'a> Survey<'a> {
         let metas = || all().filter_map(|replica| replica.meta.as_ref());
         let earlier: BTreeSet<u64> = notes().flat_map(|notes| &notes.lost).copied().collect();
         if let Some(node) = earlier.iter().find(|node| by_node.contains_key(node)) {
-            let message = format!("an earlier recovery declared node {node} lost, but there is a file of it");
+            let message = format!(
+                "an earlier recovery declared node {node} lost, but one of the files is from that node"
+            );
             return Err(
                 Failure::new(Code::Conflict, message).hint("leave that file out, and wipe the node's disk")
             );
         }
         if let Some(node) = lost.iter().flatten().find(|node| by_node.contains_key(node)) {
-            let message = format!("--lost names node {node}, but there is a file of it");
-            return Err(Failure::new(Code::Usage, message).hint("leave out one or the other"));
+            let message = format!("--lost lists node {node}, but one of the files is from that node");
+            return Err(
+                Failure::new(Code::Usage, message).hint("remove the node from --lost, or leave its file out")
+            );
         }
         let left = notes()
             .flat_map(|notes| &notes.left)
@@ -134,7 +138,7 @@ impl<'a> Survey<'a> {
         self.home(node) == Home::Unknown
     }
 
-    /// Returns the ids of all ranges that have a replica on a remaining node.
+    /// Returns the IDs of all ranges that have a replica on a remaining node.
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
         self.replicas.keys().copied()
     }
@@ -164,13 +168,15 @@ impl<'a> Survey<'a> {
         self.best(GroupId::META.0)?.1.meta.as_ref()
     }
 
-    /// Returns `true` if a file has the map, and the replicas without a file were too few to have changed it.
+    /// Returns `true` if a file contains the meta group's range map, and the replicas without a file were too
+    /// few to have changed it.
     pub(super) fn has_current_map(&self) -> bool {
         let best = self.best(GroupId::META.0);
         best.is_some_and(|(_, best)| best.meta.is_some() && !self.could_commit_alone(best))
     }
 
-    /// Returns the newest generation of each range that the meta group has heard of, or `None` if the range was merged away.
+    /// Returns the newest generation of each range that the meta group has recorded, or `None` for a range
+    /// that was merged away.
     pub(super) fn generations(&self) -> impl Iterator<Item = (u64, Option<u64>)> {
         let known = self.best(GroupId::META.0).into_iter();
         known.flat_map(|(_, meta)| meta.generations.iter().map(|(id, generation)| (*id, *generation)))
@@ -212,7 +218,7 @@ impl<'a> Survey<'a> {
         match self.replicas(id).find(|(home, _)| *home == node) {
             Some((_, found)) if found.replica == voter => !found.is_barred && found.last <= last,
             Some((_, found)) if found.replica > voter => false,
-            // The request for its vote creates the replica.
+            // The voter does not exist yet. A vote request creates it, unless a tombstone prevents that.
             _ => self.infos[&node]
                 .tombstones
                 .get(&id)
@@ -231,7 +237,7 @@ impl<'a> Survey<'a> {
                 "range {id} has lost its majority, and node {silent} may have the newest replica of it"
             );
             return Err(Failure::new(Code::Conflict, message).hint(
-                "stop that node and collect there, too; or name it with --lost if it is lost for good",
+                "stop that node and run `collect` there too, or list it in --lost if it is lost permanently",
             ));
         }
         let commits = self.replicas(id).map(|(_, found)| found.commit);
@@ -246,7 +252,8 @@ impl<'a> Survey<'a> {
             term: self.new_term(id),
             ends: self.ends(id, node),
             has_majority: self.has_majority(id),
-            // A neighbour on a node without a file may have absorbed the range.
+            // Unfreezing is only safe with all files, because a neighbour on a node without a file may have
+            // absorbed the range.
             thaws: self.is_complete,
             parent: best.parent,
         }))
@@ -287,7 +294,7 @@ impl<'a> Survey<'a> {
         ends.map(|(node, replica)| End { node, replica }).collect()
     }
 
-    /// Returns an id above all that the files mention.
+    /// Returns an ID that is higher than every ID in the files.
     pub(super) fn next_id(&self) -> u64 {
         let mut ids: Vec<u64> = self.generations().map(|(id, _)| id).collect();
         for (_, found) in self.all() {
@@ -329,7 +336,7 @@ fn by_node(infos: &[Info]) -> Result<BTreeMap<u64, &Info>, Failure> {
             return Err(Failure::new(Code::Conflict, message));
         }
         if known.insert(info.node, info).is_some() {
-            let message = format!("there are two files of node {}", info.node);
+            let message = format!("two of the files are from node {}", info.node);
             return Err(Failure::new(Code::Usage, message).hint("leave the older one out"));
         }
     }

@@ -1,4 +1,4 @@
-//! The three commands on the data directory of one node that is left of three.
+//! Tests `collect`, `plan` and `apply` on the data directory of the only remaining node of three.
 
 use super::plan::Verdict;
 use super::span::Key;
@@ -30,7 +30,7 @@ impl CompletionSink for Deaf {
     fn complete(&self, _completion: Completion) {}
 }
 
-/// The directory of node 1, and the plan.
+/// A temporary data directory for node 1, which also holds the plan file.
 struct Left(tempfile::TempDir);
 
 impl Left {
@@ -49,7 +49,7 @@ impl Left {
         left
     }
 
-    /// The node runs, and writes this.
+    /// Opens the store and writes `batch`, as if the node had been running.
     fn submit(&self, batch: LogBatch) {
         let identity = Identity {
             cluster: ClusterId([7; 16]),
@@ -158,7 +158,7 @@ fn what_is_written_is_read_and_other_files_are_named() {
 }
 
 impl Left {
-    /// What `collect` says of a group after these commands were added to its log.
+    /// Appends `commands` to the log of `group`, and returns the replica as `collect` then reports it.
     fn after(&self, group: GroupId, commands: Vec<Bytes>) -> info::Replica {
         let of = |info: Info| info.items.into_iter().find(|item| item.id == group.0).unwrap();
         let before = of(self.info());

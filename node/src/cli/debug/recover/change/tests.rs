@@ -1,4 +1,4 @@
-//! The entries that a plan adds to a node's log, and that a second run recognises them.
+//! Tests the entries that a plan adds to a node's log, and that a second run recognises them.
 
 use super::super::plan::{End, Verdict};
 use super::super::span::Span;

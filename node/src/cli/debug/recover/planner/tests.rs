@@ -1,4 +1,4 @@
-//! Plans for small clusters. Replica n of a range lives on node n, unless a test says otherwise.
+//! Tests recovery plans for small clusters. Replica n of a range is on node n, unless a test says otherwise.
 
 use super::super::check::Document;
 use super::super::info::{MappedRange, Members, MetaState, Notes, Parent, Place, Unborn};
@@ -9,7 +9,7 @@ use crate::cli::output::KeyFormat;
 
 const CLUSTER: &str = "07";
 
-/// A node with these replicas.
+/// Returns the collected state of `node` with the replicas `items`.
 fn info(node: u64, items: Vec<Replica>) -> Info {
     Info {
         cluster: CLUSTER.to_owned(),
@@ -44,7 +44,8 @@ fn assert_covers_all_keys(plan: &Plan) {
     assert_eq!(next, None, "{plan:#?}");
 }
 
-/// Range `id` on `node`, with keys of its own and a log up to `index` of `term`, all but the last entry of which is committed.
+/// Returns a replica of range `id` on `node`, with its own key span and a log that ends at `(term, index)`.
+/// All entries except the last are committed.
 fn replica(id: u64, node: u64, voters: &[u64], (term, index): (u64, u64)) -> Replica {
     Replica {
         id,
@@ -235,7 +236,7 @@ fn files_that_do_not_belong_together_are_refused() {
     assert_eq!(code(&[one], Some(BTreeSet::from([1]))), Code::Usage);
 }
 
-/// Range `id` on node 1, with these keys and a log of nine entries.
+/// Returns a replica of range `id` on node 1 that covers `range` and has a log of nine entries.
 fn holding(id: u64, voters: &[u64], range: Range) -> Replica {
     let range = Some(range);
     Replica {
