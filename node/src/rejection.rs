@@ -3,7 +3,7 @@
 use flotilla_client::protocol::{Reason, Rejection};
 use multiraft::Refusal;
 
-/// What a client is told of a refusal.
+/// Returns the rejection that a native client receives for `refusal`.
 pub(crate) fn refused(refusal: Refusal) -> Rejection {
     Rejection::Refused(match refusal {
         Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_) => {
@@ -12,6 +12,8 @@ pub(crate) fn refused(refusal: Refusal) -> Rejection {
         Refusal::Overloaded => Reason::Overloaded,
         Refusal::NoSpace => Reason::NoSpace,
         Refusal::Stopping => Reason::Stopping,
-        Refusal::TooLarge => return Rejection::BadRequest("too large for one log entry".to_string()),
+        Refusal::TooLarge => {
+            return Rejection::BadRequest("the request is too large for one log entry".to_string());
+        }
     })
 }

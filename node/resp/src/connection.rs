@@ -1,5 +1,7 @@
-//! One TCP connection: one task that reads, lets the session work, and writes all replies that are ready at once.
-//! Answers arrive on other threads: they are queued and wake the task once per batch.
+//! Serves one TCP connection of a Redis client.
+//!
+//! One task reads from the socket, advances the `Session`, and writes all replies that are ready in one
+//! batch. Answers from ranges arrive on other threads. They are queued, and wake the task once per batch.
 
 mod group_order;
 mod pipeline;
@@ -21,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::gateway::resp::connection";
 
-/// Answers that wait for the connection's task.
+/// The queue of answers that the connection's task has not processed yet.
 #[derive(Default)]
 struct Arrived {
     answers: Mutex<Vec<(u64, Outcome)>>,
@@ -40,8 +42,9 @@ impl AnswerSink for Arrived {
     }
 }
 
-/// As Redis does by default: a client whose machine or path is gone is asked for after five minutes, and let go after five more. Else it
-/// would keep its place for ever.
+/// Enables TCP keepalive with the defaults of Redis. Probes start after five minutes of silence, and the
+/// connection is closed after five more. Without keepalive, a client whose machine or network has failed
+/// would count towards the connection limit forever.
 fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(stream, true)?;
@@ -51,7 +54,7 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Serves one client until it leaves, is thrown out, or the node stops.
+/// Serves one client until it disconnects, the node disconnects it, or the node shuts down.
 pub(crate) async fn run(
     node: Arc<Node>,
     client: Arc<Client>,
@@ -61,7 +64,7 @@ pub(crate) async fn run(
     let address = client.address;
     let _ = stream.set_nodelay(true);
     if let Err(error) = keep_alive(&stream) {
-        tracing::debug!(target: LOG_TARGET, %address, %error, "a Redis client that vanishes will not be noticed");
+        tracing::debug!(target: LOG_TARGET, %address, %error, "cannot enable TCP keepalive, so a failure of this Redis client's machine will not be detected");
     }
     let arrived = Arc::new(Arrived::default());
     let session = Session::new(node.clone(), client, arrived.clone());
@@ -78,7 +81,7 @@ pub(crate) async fn run(
         accepted: now,
     };
     if let Err(error) = connection.serve(shutdown).await {
-        tracing::debug!(target: LOG_TARGET, %address, %error, "a Redis client's connection ended");
+        tracing::debug!(target: LOG_TARGET, %address, %error, "the connection to a Redis client was closed");
     }
 }
 
@@ -87,13 +90,13 @@ struct Connection {
     stream: TcpStream,
     session: Session,
     arrived: Arc<Arrived>,
-    /// Swapped with the arrived, so that neither allocates anew.
+    /// A spare buffer that is swapped with the queue in `arrived`, so that both keep their allocations.
     taken: Vec<(u64, Outcome)>,
-    /// When input last arrived.
+    /// The time at which the client last sent data.
     active: Instant,
-    /// When the client last took output, or there was none to take.
+    /// The last time at which the client read some output, or at which no output was pending.
     progressed: Instant,
-    /// When the last answers to its commands came.
+    /// The time at which an answer to one of the connection's requests last arrived.
     answered: Instant,
     accepted: Instant,
 }
@@ -110,7 +113,7 @@ impl Connection {
         }
     }
 
-    /// Lets the session work until nothing is ready any more.
+    /// Passes the queued answers to the session and advances it, until no more answers are queued.
     fn advance(&mut self) {
         loop {
             std::mem::swap(
@@ -140,7 +143,8 @@ impl Connection {
         }
     }
 
-    /// Sends what the socket takes now; then the session may have room to go on.
+    /// Writes as much output as the socket accepts without blocking. If that empties the buffer, advances the
+    /// session, because it may have been waiting for space.
     fn write(&mut self) -> io::Result<()> {
         while !self.session.out.is_empty() {
             match self.stream.try_write(&self.session.out) {
@@ -166,7 +170,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for input, room for output, answers, the end of the node, or of the client's time.
+    /// Waits until the socket is readable or writable, an answer arrives, the node shuts down, or the client
+    /// times out.
     async fn wait(&mut self, shutdown: &mut watch::Receiver<bool>) -> io::Result<()> {
         let deadline = self.deadline();
         tokio::select! {
@@ -205,7 +210,8 @@ impl Connection {
         }
     }
 
-    /// Its deadline has passed. Whoever leaves replies unread is named: nobody else would say why it was disconnected.
+    /// Returns the error for a client that timed out. Logs a warning if the client has unread replies,
+    /// because it cannot be sent an error that explains the disconnection.
     fn too_late(&self) -> io::Error {
         let (unread, input) = (self.session.out.len(), self.session.input.len());
         if unread > 0 {
@@ -216,11 +222,13 @@ impl Connection {
         ErrorKind::TimedOut.into()
     }
 
-    /// When the client's patience with us, or ours with it, ends.
+    /// Returns the earliest deadline among the write timeout, the authentication timeout and the idle
+    /// timeout.
     fn deadline(&self) -> Option<Instant> {
         let options = &self.node.options;
         let patience = match self.session.is_stalled() {
-            // As long as commands are taken and carried out, a client that writes a long pipeline gets on.
+            // A client that writes a long pipeline is making progress as long as its commands are received
+            // and executed.
             true => {
                 let last = self.answered.max(self.active).max(self.progressed);
                 last + options.write_timeout.min(STALL_TIMEOUT)

@@ -1,4 +1,4 @@
-//! Commands that need several requests, because they concern several ranges or read in steps.
+//! Executes commands that need several requests, because they involve several ranges or read in steps.
 //!
 //! A `Part` is one request to one range. A `Gather` combines the answers to all parts of a command into its
 //! reply. The other files hold the state of one kind of command each.

@@ -1,10 +1,11 @@
-//! The decoder of the Redis protocol as a function of bytes; see `flotilla::fuzzing`.
+//! The fuzz target for the decoder of the Redis protocol. See `flotilla::fuzzing`.
 
 use crate::protocol::codec::{Decoder, ProtocolError};
 
 type Commands = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 
-/// A stream of commands: however it is cut into pieces, the same commands come out. The first byte says how.
+/// Checks that a stream decodes to the same commands whether it arrives whole or in pieces. The first byte of
+/// `data` sets the size of the pieces. Returns `true` if the stream has no protocol error.
 pub fn resp(data: &[u8]) -> bool {
     let Some((step, stream)) = data.split_first() else {
         return false;
@@ -19,7 +20,8 @@ pub fn resp(data: &[u8]) -> bool {
     taken
 }
 
-/// The commands in a stream, and the error that ended it.
+/// Decodes a stream that arrives in `pieces`. Returns its commands, and the protocol error that stopped the
+/// decoding, if any.
 fn commands<'a>(pieces: impl Iterator<Item = &'a [u8]>, trusted: bool) -> Commands {
     let (mut decoder, mut buffer, mut found) = (Decoder::default(), Vec::new(), Vec::new());
     for piece in pieces {
@@ -41,7 +43,7 @@ fn commands<'a>(pieces: impl Iterator<Item = &'a [u8]>, trusted: bool) -> Comman
     (found, None)
 }
 
-/// Streams of commands.
+/// Returns the seed inputs for the fuzz target `resp`.
 pub fn resp_seeds() -> Vec<Vec<u8>> {
     let streams: [&[u8]; 7] = [
         b"\x03*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nva\r\nl\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",

@@ -1,4 +1,5 @@
-//! No reply says that nothing was changed where something was, and nothing is changed without its reply.
+//! Tests that replies report the effect of a command correctly. An error must not say "nothing was changed"
+//! after a change, and a change must not go unreported.
 
 use crate::RespOptions;
 use crate::tests::Rig;
@@ -9,7 +10,8 @@ use std::time::Duration;
 
 const NO_LEADER: Outcome = Outcome::Refused(Refusal::NotLeader(None));
 
-/// Two ranges are asked; they answer so, None: as always.
+/// Sends a command that involves two ranges, completes its two requests with `outcomes`, and returns the
+/// reply. `None` executes a request normally.
 fn replied(rig: &mut Rig, command: &str, outcomes: [Option<Outcome>; 2]) -> String {
     rig.service.hold();
     assert_eq!(rig.send(command), "");
@@ -55,7 +57,8 @@ fn flushing(request_timeout: Duration) -> Rig {
     })
 }
 
-/// Sends FLUSHALL to two ranges with a key each. Their deletes end with these `outcomes`, and all other requests succeed.
+/// Sends FLUSHALL to two ranges with one key each, and returns the reply. The deletes complete with
+/// `outcomes`, and all other requests succeed.
 fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
     rig.send("SET a 1\r\nSET z 1\r\n");
     let mut reply = rig.finish();
@@ -65,7 +68,7 @@ fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
 }
 
 impl Rig {
-    /// Answers all requests, also those that follow from the answers. Returns the replies.
+    /// Answers all held requests, including any that the answers trigger. Returns the replies.
     fn finish(&mut self) -> String {
         let mut replies = String::new();
         while !self.service.held().is_empty() {
@@ -120,7 +123,7 @@ fn a_flush_names_the_keys_that_it_deletes_and_nothing_overtakes_it() {
     );
 }
 
-/// A transaction that takes 40 values of 1 MiB.
+/// Runs a transaction that reads and deletes 40 values of 1 MiB each, and returns the reply to EXEC.
 fn take_all(rig: &mut Rig) -> String {
     let keys = || (0..40).map(|number| format!("{{q}}{number}"));
     for key in keys() {

@@ -1,5 +1,11 @@
-//! The Redis gateway: RESP2 and RESP3 over TCP to requests of the service, and back. It holds no data and decides
-//! nothing about it: routing, retries and deadlines are the service's, what commands do is the state machine's.
+//! The Redis gateway, which serves RESP2 and RESP3 over TCP.
+//!
+//! The gateway translates Redis commands into requests to a `Service`, and translates the answers into
+//! replies. It stores no data. The service handles routing, retries and timeouts, and the state machine in
+//! `flotilla_kv` defines what each command does.
+//!
+//! In this crate, a client sends a *command* and receives a *reply*. For that command, the gateway sends one
+//! or more *requests* to ranges and receives their *answers*.
 //!
 //! Each of these modules uses only the ones before it:
 //!
@@ -41,7 +47,8 @@ use tokio::sync::watch;
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::gateway::resp";
 
-/// Serves clients until `shutdown` turns true (or its sender is gone), then until their replies are sent.
+/// Serves Redis clients until `shutdown` becomes `true` or its sender is dropped. Then stops accepting
+/// connections, and returns once the pending replies have been sent.
 pub async fn serve(
     listener: TcpListener,
     service: Arc<dyn Service>,
@@ -54,10 +61,11 @@ pub async fn serve(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) => take(&node, stream, address, &shutdown, &mut connections),
-                // Out of descriptors, or the peer was faster: pause so that this does not spin.
+                // Either the process is out of file descriptors, or the client has already disconnected.
+                // Pause so that the loop does not spin.
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, %error, "could not accept a connection");
-                    // pace: out of descriptors, most likely: let some connections end.
+                    // pace: the likely cause is a lack of file descriptors, so wait for connections to close.
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -69,13 +77,14 @@ pub async fn serve(
     while connections.join_next().await.is_some() {}
 }
 
-/// After a failed accept.
+/// The pause after a failed `accept`. Also the timeout for sending the error to a rejected client.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Clients that are told at the same time that they are too many; more are hung up on, as each takes a descriptor.
+/// The number of clients beyond `clients_max` that can be sent the error "max number of clients reached" at
+/// the same time. Further connections are closed without an error, because each one uses a file descriptor.
 const REFUSED_AT_ONCE: usize = 64;
 
-/// Begins to serve a connection, or refuses it.
+/// Spawns a task that serves a new connection, or rejects the connection if the node has too many.
 fn take(
     node: &Arc<Node>,
     stream: TcpStream,

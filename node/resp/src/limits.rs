@@ -1,89 +1,102 @@
-//! Every limit of the Redis gateway that is not an option, and how limits relate. All apply before authentication.
+//! The fixed limits of the Redis gateway, with compile-time checks of how they relate to each other.
+//!
+//! The limits also apply to clients that have not authenticated. Configurable limits are in `RespOptions`.
 
 use flotilla_kv::limits::{GET_MANY_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
-/// An inline command, or one header line, must end within this many bytes.
+/// The maximum length of an inline command or of a header line, in bytes.
 pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
-/// Longest argument the protocol takes (bytes); longer ones end the connection.
+/// The maximum length of an argument, in bytes. A longer argument closes the connection.
 pub(crate) const BULK_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
-/// Longest argument taken from a client that has not authenticated.
+/// The maximum length of an argument from an unauthenticated client, in bytes.
 pub(crate) const BULK_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
-/// Most arguments of one command.
+/// The maximum number of arguments of one command.
 pub(crate) const ARGUMENTS_MAX: usize = 1 << 20;
-/// Most arguments of one command from a client that has not authenticated.
+/// The maximum number of arguments of one command from an unauthenticated client.
 pub(crate) const ARGUMENTS_MAX_UNAUTHENTICATED: usize = 10;
-/// Bytes of one command with all its arguments.
+/// The maximum size of one command with all its arguments, in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
-/// Bytes of one request to a group.
+/// The maximum size of one request to a Raft group, in bytes.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = multiraft::limits::PAYLOAD_BYTES_MAX;
-/// Commands of one connection under way; no more are begun until some are answered.
+/// The maximum number of commands that one connection has in flight. Further commands wait until some are
+/// answered.
 pub(crate) const PIPELINE_COMMANDS_MAX: usize = 2048;
-/// Requests of one connection that go to a range as one.
+/// The maximum number of pipelined requests that are joined into one request to a range.
 pub(crate) const JOINED_MAX: usize = PIPELINE_COMMANDS_MAX / 4;
-/// Bytes of those.
+/// The maximum total size of the pipelined requests that are joined into one, in bytes.
 pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
-/// Bytes of their answers. With more, each goes alone.
+/// The maximum total size of the answers to a joined request, in bytes. If the answers would be larger, the
+/// requests are sent individually.
 pub(crate) const JOINED_ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Bytes of requests of one connection under way; the same.
+/// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
+/// until some are answered.
 pub(crate) const PIPELINE_BYTES_MAX: usize = 32 << 20;
-/// Bytes of replies that one connection holds until its client reads, with those that may come for what is under way. No more
-/// commands are begun there, except for the one whose reply is next.
+/// The maximum memory for the unread replies of one connection, in bytes, including the space reserved for
+/// requests in flight. At this limit, the connection starts only the command whose reply is due next.
 pub(crate) const CONNECTION_BYTES_MAX: usize = 128 << 20;
-/// Bytes of commands that one connection takes and keeps while none is begun: a client that writes all of a long pipeline before it
-/// reads comes to its end.
+/// The maximum size of the commands that one connection buffers while it cannot start them, in bytes. The
+/// buffer lets a client finish writing a long pipeline before it reads any reply.
 pub(crate) const INPUT_BYTES_MAX: usize = 64 << 20;
-/// Bytes of either that all connections of a node hold; beyond it, each has only `CONNECTION_BYTES_MIN` of it.
+/// The node-wide memory limit for unread replies, and separately for buffered commands, in bytes. Above this
+/// limit, each connection may use only `CONNECTION_BYTES_MIN`.
 pub(crate) const NODE_BYTES_MAX: usize = 512 << 20;
-/// What a connection may hold in any case.
+/// The memory for replies, and separately for commands, that a connection may use even if the node has
+/// reached `NODE_BYTES_MAX`, in bytes.
 pub(crate) const CONNECTION_BYTES_MIN: usize = 1 << 20;
-/// A client that reads nothing for so long, while there is no room for more of its commands, is disconnected: it writes, and will
-/// not read before it has written all.
+/// The time after which a client is disconnected if its command buffer is full and it reads no replies. Such
+/// a client is deadlocked, because it will not read until it has written its whole pipeline.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Replies are put into the buffer of the socket up to so many bytes, and one more.
+/// The size in bytes at which a connection stops adding replies to its output buffer. The last reply may
+/// exceed it.
 pub(crate) const OUTPUT_BYTES_SOFT: usize = 1 << 20;
-/// Bytes of keys in one look at some of a command's keys.
+/// The size in bytes at which no more keys are added to one `MultiGet` query.
 pub(crate) const LOOK_NAMES_BYTES_MAX: usize = 1 << 20;
-/// How often keys that were written while they were read in several steps are read again.
+/// The maximum number of times that a multi-step read rereads the keys that were written during the read.
 pub(crate) const ROUNDS_MAX: u32 = 8;
-/// What the reply to EXEC is taken to have at most, while it is under way.
+/// The memory that is reserved for the reply to an EXEC in flight, in bytes.
 pub(crate) const EXEC_BYTES: usize = 4 << 20;
-/// Bytes of all answers of a transaction: with more, it does nothing.
+/// The maximum total size of the answers of a transaction, in bytes. A transaction that exceeds it has no
+/// effect.
 pub(crate) const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
-/// Longest reply of a command that gathers parts (MGET, KEYS); `reading::TOO_LONG` says it, too.
+/// The maximum size of a reply that combines several answers (MGET, KEYS), in bytes. The error text
+/// `reading::TOO_LONG` repeats this value.
 pub(crate) const GATHERED_BYTES_MAX: usize = 64 << 20;
-/// Parts of one command: one for each group it touches.
+/// The maximum number of parts of one command. A command usually has one part for each group that it touches.
 pub(crate) const PARTS_MAX: usize = 1 << PARTS_BITS;
-/// Bits of a ticket's number that name the part.
+/// The number of low bits of a request number that identify the part. The other bits identify the command.
 pub(crate) const PARTS_BITS: u32 = 20;
-/// Bytes read at once, at least.
+/// The minimum free space in the input buffer before a read from the socket, in bytes.
 pub(crate) const READ_BYTES: usize = 16 << 10;
-/// An empty query buffer larger than this is given back.
+/// The capacity in bytes above which an empty input buffer is freed.
 pub(crate) const KEPT_BUFFER_BYTES: usize = 64 << 10;
-/// Scan positions remembered by one node.
+/// The maximum number of SCAN positions that a node caches.
 pub(crate) const CURSORS_MAX: usize = 16 << 10;
-/// Bytes of those positions.
+/// The maximum total size of the cached SCAN positions, in bytes.
 pub(crate) const CURSOR_BYTES_MAX: usize = 8 << 20;
-/// Positions of late scans near which a position is looked for that another node gave a number.
+/// The maximum number of recent SCAN positions near which a node searches for the key of a cursor that
+/// another node issued.
 pub(crate) const TRAILS_MAX: usize = 4;
-/// Among so many of all ranges.
+/// The number of most recently used SCAN positions, over all ranges, from which the `TRAILS_MAX` positions
+/// for a search are chosen.
 pub(crate) const TRAILS_LOOKED_AT_MAX: usize = 256;
-/// Requests to one range for INFO's number of keys with a deadline, each of which counts up to `kv::limits::SCAN_EXAMINED_MAX`; the
-/// documentation says what they are together.
+/// The maximum number of requests that INFO sends to one range to count the keys with an expiry time. Each
+/// request counts up to `flotilla_kv::limits::SCAN_EXAMINED_MAX` keys. The manual states the product of the
+/// two limits.
 pub(crate) const EXPIRING_STEPS_MAX: u32 = 16;
-/// Keys a scan looks at when COUNT is not given.
+/// The number of keys that SCAN examines if COUNT is not given.
 pub(crate) const SCAN_COUNT_DEFAULT: u32 = 10;
-/// Keys in a reply to FLOTILLA.SCAN when LIMIT is not given.
+/// The number of keys that FLOTILLA.SCAN returns if LIMIT is not given.
 pub(crate) const WALK_KEYS_DEFAULT: u32 = 100;
-/// Most keys in a reply to FLOTILLA.SCAN.
+/// The largest LIMIT that FLOTILLA.SCAN accepts.
 pub(crate) const WALK_KEYS_MAX: u32 = 10_000;
-/// A reply to FLOTILLA.SCAN takes no further page when it has this many bytes.
+/// The reply size in bytes at which FLOTILLA.SCAN stops fetching further pages.
 pub(crate) const WALK_BYTES_SOFT: usize = 4 << 20;
-/// Source keys of one BITOP.
+/// The maximum number of source keys of one BITOP.
 pub(crate) const COMBINED_MAX: usize = 64;
-/// Keys that one connection watches.
+/// The limit on the number of keys that one connection can watch.
 pub(crate) const WATCHED_MAX: usize = 4096;
-/// Longest client name or library name.
+/// The maximum length of a client name, library name or library version, in bytes.
 pub(crate) const CLIENT_NAME_BYTES_MAX: usize = 256;
 
 const _: () = assert!(COMMAND_BYTES_MAX > BULK_BYTES_MAX && PAYLOAD_BYTES_MAX >= BULK_BYTES_MAX);
@@ -94,5 +107,5 @@ const _: () = assert!(GATHERED_BYTES_MAX > BULK_BYTES_MAX && OUTPUT_BYTES_SOFT <
 const _: () =
     assert!(WALK_KEYS_DEFAULT <= WALK_KEYS_MAX && WALK_BYTES_SOFT + BULK_BYTES_MAX < GATHERED_BYTES_MAX);
 const _: () = assert!(LINE_BYTES_MAX <= KEPT_BUFFER_BYTES && READ_BYTES <= KEPT_BUFFER_BYTES);
-// What took effect is replied to.
+// A transaction that took effect must get its reply, so its answers must fit within the limit on replies.
 const _: () = assert!(EXEC_BYTES_MAX + (1 << 20) < GATHERED_BYTES_MAX);

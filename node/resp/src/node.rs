@@ -1,4 +1,4 @@
-//! What all connections of a node share: options, counters, and who is connected.
+//! The state that all Redis connections of a node share: the options, the counters and the list of clients.
 
 use crate::fanout::cursors::Cursors;
 use crate::room::Room;
@@ -11,35 +11,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The version of Redis whose behaviour this gateway has; clients choose features by it.
+/// The version of Redis that this gateway emulates. Clients use it to decide which features are available.
 pub(crate) const COMPATIBLE_VERSION: &str = "7.0.15";
 
-/// How the gateway behaves.
+/// The configuration of the Redis gateway.
 #[derive(Clone, Debug)]
 pub struct RespOptions {
-    /// Clients must give this password; None: they need none.
+    /// The password that clients must send. `None` disables authentication.
     pub password: Option<String>,
-    /// FLUSHALL and FLUSHDB are allowed.
+    /// Whether FLUSHALL and FLUSHDB are allowed.
     pub allow_flush: bool,
-    /// Longest key (bytes).
+    /// The maximum length of a key, in bytes.
     pub key_bytes_max: usize,
-    /// Longest value (bytes); more than 16 MiB has no effect.
+    /// The maximum length of a value, in bytes. The protocol's limit of 16 MiB applies even if this is
+    /// larger.
     pub value_bytes_max: usize,
-    /// Most connections at a time.
+    /// The maximum number of open connections.
     pub clients_max: usize,
-    /// How long a request may take before it is refused, or its outcome is unknown.
+    /// The timeout of a request. When it expires, the request is rejected or its outcome is reported as
+    /// unknown.
     pub request_timeout: Duration,
-    /// Connections without a command for so long are closed; None: never.
+    /// The time after which an idle connection is closed. `None` keeps idle connections open.
     pub idle_timeout: Option<Duration>,
-    /// Clients must authenticate within this time, if there is a password.
+    /// The time within which a client must authenticate, if a password is set.
     pub authentication_timeout: Duration,
-    /// A client that takes no byte of its replies for so long is disconnected.
+    /// The time after which a client is disconnected if it reads none of its pending replies.
     pub write_timeout: Duration,
-    /// Where it counts.
+    /// The counters that the gateway updates.
     pub counters: Arc<RespCounters>,
-    /// What SLOWLOG shows.
+    /// The log of slow requests that SLOWLOG shows.
     pub slow: Arc<SlowLog>,
-    /// Draws from the commands.
+    /// The sampler that finds the hottest keys and the busiest clients.
     pub top: Arc<Top>,
 }
 
@@ -62,29 +64,29 @@ impl Default for RespOptions {
     }
 }
 
-/// What the gateway has done since the process started. All numbers only grow, except `connections_open`.
+/// The gateway's statistics since the process started. All counters only increase, except `connections_open`.
 #[derive(Debug)]
 pub struct RespCounters {
-    /// Connections accepted.
+    /// The number of TCP connections accepted, including those that were then rejected.
     pub connections: AtomicU64,
-    /// Connections open now.
+    /// The number of connections that are currently open.
     pub connections_open: AtomicU64,
-    /// Connections refused because there were too many.
+    /// The number of connections rejected because the node had reached `clients_max`.
     pub connections_refused: AtomicU64,
-    /// Connections closed because their input was no RESP.
+    /// The number of connections closed because their input was not valid RESP.
     pub protocol_errors: AtomicU64,
-    /// Commands refused by the gateway itself.
+    /// The number of commands that the gateway rejected without sending a request to a range.
     pub errors: AtomicU64,
-    /// Bytes received.
+    /// The number of bytes received from clients.
     pub bytes_in: AtomicU64,
-    /// Bytes sent.
+    /// The number of bytes sent to clients.
     pub bytes_out: AtomicU64,
-    /// The commands of the table, and how often each was called.
+    /// The name and the number of calls of each command, in the order of the command table.
     commands: Vec<(&'static str, AtomicU64)>,
 }
 
 impl RespCounters {
-    /// Nothing has been done yet. `commands` are those of the table.
+    /// Returns counters that are all zero. `commands` lists the names in the order of the command table.
     pub(crate) fn of(commands: impl Iterator<Item = &'static str>) -> RespCounters {
         RespCounters {
             connections: AtomicU64::new(0),
@@ -98,19 +100,20 @@ impl RespCounters {
         }
     }
 
-    /// The command at this place of the table is called.
+    /// Counts one call of the command at index `at` of the command table.
     pub(crate) fn called(&self, at: usize) {
         self.commands[at].1.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often each known command was called: as many lines as the command table has, whatever clients send.
+    /// Returns the name and the number of calls of each command in the command table. Unknown commands are
+    /// not counted, so clients cannot make the list grow.
     pub fn commands(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let commands = self.commands.iter();
         commands.map(|(name, count)| (*name, count.load(Ordering::Relaxed)))
     }
 }
 
-/// What all connections of one node share.
+/// The state that all Redis connections of one node share.
 pub(crate) struct Node {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) options: RespOptions,
@@ -120,7 +123,7 @@ pub(crate) struct Node {
     pub(crate) started: Instant,
 }
 
-/// What others may know about a connection.
+/// The information about a connection that other connections can read, for example with CLIENT LIST.
 pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
@@ -129,7 +132,7 @@ pub(crate) struct Client {
     pub(crate) facts: Mutex<ClientFacts>,
 }
 
-/// What a client has said about itself.
+/// The names that a client has set with CLIENT SETNAME and CLIENT SETINFO.
 #[derive(Default)]
 pub(crate) struct ClientFacts {
     pub(crate) name: String,
@@ -187,7 +190,7 @@ impl Caller for Client {
 }
 
 impl Client {
-    /// One line of CLIENT LIST.
+    /// Returns this client's line in the reply to CLIENT LIST.
     pub(crate) fn describe(&self) -> String {
         let facts = self.facts.lock().unwrap_or_else(PoisonError::into_inner);
         format!(

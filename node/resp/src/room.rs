@@ -1,19 +1,21 @@
-//! How much the connections of a node may hold of what their clients have not read yet, each and all together, in bytes. A
-//! connection that has no room left does no more of its client's commands until the client reads.
+//! Accounts for the memory that connections use for unread replies and buffered commands.
+//!
+//! There are limits for each connection and for the whole node. A connection that has reached its limit for
+//! replies executes no more commands until its client reads.
 
 use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, INPUT_BYTES_MAX, NODE_BYTES_MAX};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What all connections hold. Commands that wait and replies are counted apart: clients that write much must not keep others from
-/// reading.
+/// The memory that all connections of a node use, in bytes. Buffered commands and replies are counted
+/// separately, so that clients that write a lot cannot block the reads of other clients.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     replies: AtomicUsize,
     input: AtomicUsize,
 }
 
-/// One connection's part of it.
+/// One connection's share of the memory that is counted in `Room`.
 #[derive(Debug)]
 pub(crate) struct Share {
     room: Arc<Room>,
@@ -22,36 +24,38 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    /// Of a connection that holds nothing.
+    /// Returns the share of a connection that uses no memory yet.
     pub(crate) fn new(room: Arc<Room>) -> Share {
         let (replies, input) = (0, 0);
         Share { room, replies, input }
     }
 
-    /// It holds so much of each now.
+    /// Records how many bytes of replies and of buffered commands the connection currently holds.
     pub(crate) fn set(&mut self, replies: usize, input: usize) {
         count(&self.room.replies, &mut self.replies, replies);
         count(&self.room.input, &mut self.input, input);
     }
 
-    /// How much of replies it may hold.
+    /// Returns how many bytes of replies the connection may hold.
     pub(crate) fn replies_max(&self) -> usize {
         of_the_rest(&self.room.replies, CONNECTION_BYTES_MAX)
     }
 
-    /// How much it may hold of commands that must wait.
+    /// Returns how many bytes of commands the connection may buffer.
     pub(crate) fn input_max(&self) -> usize {
         of_the_rest(&self.room.input, INPUT_BYTES_MAX)
     }
 }
 
 fn count(all: &AtomicUsize, before: &mut usize, now: usize) {
-    // Wraps around where less is held than before: the sum is right again afterwards.
+    // If the usage has decreased, the subtraction wraps around. The addition then wraps too, so the sum is
+    // correct.
     all.fetch_add(now.wrapping_sub(*before), Ordering::Relaxed);
     *before = now;
 }
 
-/// As much as usual, unless all connections together have taken what there is.
+/// Returns the `usual` limit for a connection, or the minimum if the node-wide total `all` has reached its
+/// limit.
 fn of_the_rest(all: &AtomicUsize, usual: usize) -> usize {
     match all.load(Ordering::Relaxed) < NODE_BYTES_MAX {
         true => usual,

@@ -1,5 +1,7 @@
-//! A service without a cluster: several ranges, each one group in memory, and a clock that a test may steer.
-//! It answers within `submit`, or, held back, in the order in which a test lets requests go.
+//! Test support: an in-memory `Service`, and a gateway that runs on its own thread.
+//!
+//! `MemoryService` has several ranges and a clock that tests can set. It normally answers a request inside
+//! `submit`. A test can instead hold requests back and release them in any order.
 
 use crate::{RespOptions, serve};
 use bytes::Bytes;
@@ -20,16 +22,16 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 
-/// See the module.
+/// A `Service` that keeps each range in memory and needs no cluster.
 pub struct MemoryService {
     ranges: Mutex<Vec<RangeRoute>>,
     groups: Mutex<BTreeMap<GroupId, Rows>>,
-    /// Milliseconds; 0: the wall clock.
+    /// The current time in milliseconds since 1970. 0 means that the wall clock is used.
     clock: AtomicU64,
-    /// See `Service::allows`.
+    /// The highest feature level that `Service::allows` accepts.
     rules: AtomicU16,
     held: Mutex<Option<Vec<(Request, Ticket)>>>,
-    /// Bytes of the longest answer.
+    /// The size of the largest answer so far, in bytes.
     longest: AtomicUsize,
     is_old: AtomicBool,
 }
@@ -37,7 +39,8 @@ pub struct MemoryService {
 type Rows = BTreeMap<Bytes, Bytes>;
 
 impl MemoryService {
-    /// Ranges divided at these keys; none may lie inside a tag.
+    /// Returns a service whose ranges are split at the keys in `splits`. A split must not separate keys that
+    /// share a tag.
     pub fn new(splits: &[&[u8]]) -> MemoryService {
         let all = RangeRoute {
             group: GroupId(GroupId::META.0 + 1),
@@ -57,7 +60,8 @@ impl MemoryService {
         service
     }
 
-    /// Divides the range that holds this key, and its keys; their deadlines are lost.
+    /// Splits the range that holds `at`, and moves the keys from `at` onwards to a new range. The moved keys
+    /// lose their expiry times.
     pub fn split(&self, at: &[u8]) {
         let mut ranges = locked(&self.ranges);
         let group = GroupId(GroupId::META.0 + 1 + ranges.len() as u64);
@@ -72,34 +76,34 @@ impl MemoryService {
         groups.insert(group, moved);
     }
 
-    /// Stops the clock at this many milliseconds since 1970.
+    /// Freezes the clock at the given number of milliseconds since 1970.
     pub fn set_clock(&self, milliseconds: u64) {
         self.clock.store(milliseconds, Ordering::Relaxed);
     }
 
-    /// From now on there are nodes that have only these rules.
+    /// Simulates a cluster in which some node supports only the feature level `rules`.
     pub fn set_level(&self, rules: u16) {
         self.rules.store(rules, Ordering::Relaxed);
     }
 
-    /// Bytes of the longest answer so far.
+    /// Returns the size of the largest answer so far, in bytes.
     pub fn longest_answer(&self) -> usize {
         self.longest.load(Ordering::Relaxed)
     }
 
-    /// From now on it understands only what the first version did.
+    /// Makes all ranges reject the queries that version 0.1.0 cannot decode.
     pub fn grow_old(&self) {
         self.is_old.store(true, Ordering::Relaxed);
     }
 
-    /// Forgets how many keys there are, as ranges do when they are split.
+    /// Discards the stored number of keys of each range, as a split does.
     pub fn forget_counts(&self) {
         locked(&self.groups)
             .values_mut()
             .for_each(|rows| drop(Inherited::of(rows)));
     }
 
-    /// Writes a key at once, past all requests that are kept back.
+    /// Writes a key immediately, bypassing any requests that are held back.
     pub fn write(&self, key: &str, value: &str) {
         let (key, value) = (Slice(key.as_bytes()), Slice(value.as_bytes()));
         let request = Request {
@@ -111,12 +115,12 @@ impl MemoryService {
         self.run(&request);
     }
 
-    /// Keeps requests back from now on.
+    /// Holds back all further requests until the test calls `release` or `refuse`.
     pub fn hold(&self) {
         locked(&self.held).get_or_insert_default();
     }
 
-    /// The requests kept back: their groups and kinds.
+    /// Returns the group and the kind of each request that is held back.
     pub fn held(&self) -> Vec<(GroupId, Kind)> {
         let held = locked(&self.held);
         held.iter()
@@ -125,14 +129,14 @@ impl MemoryService {
             .collect()
     }
 
-    /// Answers the request kept back at this position.
+    /// Executes and answers the held request at index `at`.
     pub fn release(&self, at: usize) {
         let (request, ticket) = self.take_held(at);
         let outcome = self.run(&request);
         ticket.answer(outcome);
     }
 
-    /// Ends the request kept back at this position in another way.
+    /// Completes the held request at index `at` with `outcome`, without executing it.
     pub fn refuse(&self, at: usize, outcome: Outcome) {
         let (_, ticket) = self.take_held(at);
         ticket.answer(outcome);
@@ -187,7 +191,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Removes the keys from `at` on, and puts them into rows of their own.
+/// Removes the keys from `at` onwards from `rows`, and returns them as the state of a new range.
 fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
     let mut taken = Rows::new();
     let mut start = Some(Bytes::copy_from_slice(at));
@@ -275,16 +279,17 @@ impl Service for MemoryService {
     }
 }
 
-/// A gateway on a free loopback port, served by a thread of its own until this value is dropped.
+/// A gateway that listens on a free loopback port. It runs on its own thread until this value is dropped.
 pub struct Gateway {
-    /// Where clients connect.
+    /// The address that the gateway listens on.
     pub address: SocketAddr,
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Gateway {
-    /// Starts it.
+    /// Starts a gateway for `service`. Returns an error if the port cannot be bound or the runtime cannot be
+    /// created.
     pub fn start(service: Arc<dyn Service>, options: RespOptions) -> io::Result<Gateway> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;

@@ -1,4 +1,5 @@
-//! The gateway as a whole, without sockets: order, limits, authentication, refusals; and its documentation.
+//! Tests the whole gateway without sockets: ordering, limits, authentication and errors. Also generates and
+//! checks docs/reference/redis.md.
 
 use crate::commands::table::specs;
 use crate::connection::session::Session;
@@ -17,7 +18,7 @@ use std::time::Instant;
 mod bounds;
 mod joined;
 
-/// A session over two ranges, divided at `m`: groups 2 and 3.
+/// A test fixture with one session over two ranges, groups 2 and 3, which are split at the key `m`.
 pub(crate) struct Rig {
     pub(crate) service: Arc<MemoryService>,
     session: Session,
@@ -38,7 +39,7 @@ impl Rig {
         Rig::over(Arc::new(MemoryService::new(&[b"m"])), options)
     }
 
-    /// At a node of its own.
+    /// Returns a session on a new gateway node that uses `service`.
     fn over(service: Arc<MemoryService>, options: RespOptions) -> Rig {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         let client = Client {
@@ -58,7 +59,7 @@ impl Rig {
         }
     }
 
-    /// Sends inline commands, or raw bytes; the replies that are due.
+    /// Sends inline commands or raw RESP, and returns the replies that are ready.
     pub(crate) fn send(&mut self, input: &str) -> String {
         self.session.input.extend_from_slice(input.as_bytes());
         self.turn()
@@ -89,7 +90,7 @@ const RIGHT: GroupId = GroupId(3);
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_level(EXEC_LEVEL - 1); // each goes for itself
+    rig.service.set_level(EXEC_LEVEL - 1); // Disable the joining of requests.
     rig.service.hold();
     assert_eq!(rig.send("SET a 1\nGET a\nGET z\nSET a 2\nGET a\n"), "");
     assert_eq!(
@@ -243,7 +244,7 @@ fn a_connection_does_not_watch_without_end() {
     let watch = format!("WATCH{}\n", " a".repeat(1024));
     let replies: String = (0..5).map(|_| rig.send(&watch)).collect();
     assert_eq!(replies.matches("+OK").count(), 3);
-    assert!(replies.ends_with("-ERR a connection watches up to 4096 keys: UNWATCH some\r\n"));
+    assert!(replies.ends_with("-ERR too many watched keys: the limit is 4096; run UNWATCH first\r\n"));
     assert_eq!(rig.send("UNWATCH\nWATCH a\n"), "+OK\r\n+OK\r\n");
 }
 
@@ -257,7 +258,7 @@ fn a_transaction_has_a_size() {
         replies += &rig.send(&format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1048576\r\n{value}\r\n"));
     }
     assert!(replies.ends_with(&format!(
-        "-ERR the transaction is longer than {PAYLOAD_BYTES_MAX} bytes\r\n"
+        "-ERR the transaction exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes\r\n"
     )));
     assert!(rig.send("EXEC\n").starts_with("-EXECABORT "));
 }
@@ -377,7 +378,7 @@ fn a_scan_walks_over_the_ranges() {
     );
 }
 
-/// The cursor and the keys of a page.
+/// Parses a SCAN reply into its cursor and its keys.
 fn page(reply: &str) -> (u64, Vec<String>) {
     let mut lines = reply.lines().skip(2);
     let cursor = lines.next().and_then(|line| line.parse().ok());
@@ -385,7 +386,8 @@ fn page(reply: &str) -> (u64, Vec<String>) {
     (cursor.unwrap_or_else(|| panic!("a page: {reply}")), keys)
 }
 
-/// Scans with a page from each of these nodes in turn; after each page, something is done to the cluster. How often each key was seen.
+/// Runs a complete scan that requests each page from the next node in `rigs`, and calls `meanwhile` between
+/// pages. Returns how often each key was seen.
 fn scan_over(rigs: &mut [Rig], mut meanwhile: impl FnMut(usize, &MemoryService)) -> BTreeMap<String, usize> {
     let (mut cursor, mut seen) = (0, BTreeMap::new());
     for turn in 0..1000 {
@@ -393,7 +395,7 @@ fn scan_over(rigs: &mut [Rig], mut meanwhile: impl FnMut(usize, &MemoryService))
         let (next, keys) = page(&rig.send(&format!("SCAN {cursor} COUNT 7\n")));
         keys.into_iter()
             .for_each(|key| *seen.entry(key).or_default() += 1);
-        assert!(next < 1 << 53, "{next} is not the same as a double");
+        assert!(next < 1 << 53, "{next} cannot be represented exactly as a double");
         if next == 0 {
             return seen;
         }
@@ -495,15 +497,15 @@ fn keys_and_values_have_limits_that_do_not_end_the_connection() {
     });
     assert_eq!(
         rig.send("SET 12345 v\n"),
-        "-ERR key too long: 5 bytes, this node takes up to 4\r\n"
+        "-ERR key too long: 5 bytes, but the limit is 4 bytes\r\n"
     );
     assert_eq!(
         rig.send("MGET a 12345\n"),
-        "-ERR key too long: 5 bytes, this node takes up to 4\r\n"
+        "-ERR key too long: 5 bytes, but the limit is 4 bytes\r\n"
     );
     assert_eq!(
         rig.send("SET k 123456789\n"),
-        "-ERR argument too long: 9 bytes, this node takes up to 8\r\n"
+        "-ERR argument too long: 9 bytes, but the limit is 8 bytes\r\n"
     );
     assert_eq!(rig.send("SET k 12345678\n"), "+OK\r\n");
     assert!(
@@ -549,10 +551,7 @@ fn refusals_say_whether_anything_was_changed() {
 #[test]
 fn flushing_is_off_unless_allowed() {
     let mut rig = Rig::new(RespOptions::default());
-    assert!(
-        rig.send("FLUSHALL\n")
-            .starts_with("-NOPERM FLUSHALL is switched off")
-    );
+    assert!(rig.send("FLUSHALL\n").starts_with("-NOPERM FLUSHALL is disabled"));
     assert!(rig.send("FLUSHDB ASYNC\n").starts_with("-NOPERM"));
     assert_eq!(rig.send("FLUSHALL NOW\n"), "-ERR syntax error\r\n");
 }
@@ -576,7 +575,7 @@ fn client_reply_off_and_skip_silence_replies() {
 #[test]
 fn after_a_database_that_there_is_not_nothing_is_done_in_this_one() {
     let mut rig = Rig::new(RespOptions::default());
-    let refused = "-ERR this connection chose another database than 0";
+    let refused = "-ERR this connection selected a database that does not exist";
     assert_eq!(rig.send("SELECT 1\n"), "-ERR DB index is out of range\r\n");
     for command in ["SET a 1", "GET a", "DBSIZE", "MGET a b", "OBJECT ENCODING a"] {
         assert!(
@@ -619,7 +618,7 @@ fn commands_that_older_nodes_do_not_know_wait_for_them() {
     for command in ["SETBIT a 1 1", "COPY {a}1 {a}2", "BITOP NOT {a}1 {a}2"] {
         assert!(
             rig.send(&format!("{command}\n"))
-                .contains("needs all nodes to have this version")
+                .contains("is not available until all nodes are upgraded")
         );
     }
 }
@@ -699,9 +698,12 @@ struct Exceptions {
 struct Exception {
     command: String,
     reason: String,
+    /// Whether the entry concerns only the differential test, so that the manual omits it.
+    #[serde(default)]
+    test_only: bool,
 }
 
-/// docs/reference/redis.md as it should be.
+/// Returns the expected contents of docs/reference/redis.md.
 fn documentation() -> String {
     let (start, differences) = TEMPLATE.split_once("<!-- commands -->").expect("the marker");
     let mut text = String::from(start);
@@ -711,7 +713,7 @@ fn documentation() -> String {
     for group in groups {
         let _ = write!(
             text,
-            "\n## Commands: {group}\n\n| command | arity | does |\n|---|--:|---|\n"
+            "\n## Commands: {group}\n\n| command | arity | description |\n|---|--:|---|\n"
         );
         for spec in specs().filter(|spec| spec.group == group) {
             let subcommands: Vec<String> = spec
@@ -731,13 +733,14 @@ fn documentation() -> String {
     text.push_str(differences);
     let Exceptions { exception } =
         toml::from_str(include_str!("../../../tests/redis_exceptions.toml")).expect("a list of exceptions");
-    for Exception { command, reason } in exception {
+    for Exception { command, reason, .. } in exception.into_iter().filter(|one| !one.test_only) {
         let _ = writeln!(text, "| {} | {reason} |", command.to_uppercase());
     }
     text
 }
 
-/// The text of the page. The tables of commands replace the marker, and the differences are appended.
+/// The template of docs/reference/redis.md. The tables of commands replace its marker, and the differences
+/// from Redis are appended.
 const TEMPLATE: &str = include_str!("../manual.md");
 
 #[test]

@@ -1,5 +1,7 @@
-//! HTTP: `/livez`, `/readyz`, `/metrics`, and the page (`page.rs`). Reads only. Serves plain HTTP: bind it to loopback or to a network that only operators
-//! reach.
+//! The node's HTTP server, which serves `/livez`, `/readyz`, `/metrics` and the web page (see `page.rs`).
+//!
+//! All endpoints are read-only. The server does not use TLS, so bind it to a loopback address or to a network
+//! that only operators can reach.
 
 use super::page::{self, Page};
 use crate::telemetry::checks::{Health, Kind, Report};
@@ -14,20 +16,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// What the pages show.
+/// The data sources of the HTTP endpoints.
 #[derive(Clone)]
 pub struct Pages {
     /// The checks behind `/livez` and `/readyz`.
     pub health: Arc<Health>,
-    /// What `/metrics` renders.
+    /// The metrics that `/metrics` renders.
     pub metrics: Arc<Metrics>,
-    /// Brings mirrored figures up to date just before a scrape.
+    /// A callback that updates the metrics that are copied from other components. It runs just before each
+    /// scrape.
     pub refresh: Arc<dyn Fn() + Send + Sync>,
-    /// What `/ui/` shows.
+    /// The data source and the access setting of the web page at `/ui/`.
     pub page: Page,
 }
 
-/// Serves until `shutdown` resolves, then finishes what is in flight.
+/// Serves HTTP until `shutdown` resolves, and then completes the requests in flight.
 pub async fn serve(
     listener: TcpListener,
     pages: Pages,
@@ -53,7 +56,7 @@ fn routes(pages: Pages) -> Router {
         .merge(page)
 }
 
-/// Browsers get the page.
+/// Handles `/`. Redirects browsers to the web page, and lists the endpoints for other clients.
 async fn index(headers: HeaderMap) -> Response {
     let accepts = headers
         .get(header::ACCEPT)
@@ -95,7 +98,8 @@ fn is_verbose(query: Option<&str>) -> bool {
     })
 }
 
-/// A failed report is always shown whole: whoever reads it wants to know why.
+/// Converts a health report into a response. A failed report always lists all checks, because the caller will
+/// need the cause.
 fn show(report: Report, verbose: bool) -> Response {
     let status = if report.passed {
         StatusCode::OK
@@ -115,7 +119,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
     let rendered = tokio::task::spawn_blocking(move || {
         (pages.refresh)();
         for kind in [Kind::Live, Kind::Ready] {
-            pages.health.report(kind); // into the metrics
+            pages.health.report(kind); // Running the checks updates their metrics.
         }
         pages.metrics.render()
     });

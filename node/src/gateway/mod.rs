@@ -1,4 +1,8 @@
-//! Protocols: bytes to requests and back, nothing else. `resp` (Redis), `native` (QUIC), `http` (metrics, health).
+//! The protocols through which clients access a node.
+//!
+//! * `resp` serves Redis clients. It also coordinates commands that involve several ranges.
+//! * `native` serves the native protocol over QUIC.
+//! * `http` serves metrics and health checks, and `page` serves the web page.
 pub mod http;
 pub mod native;
 pub mod page;

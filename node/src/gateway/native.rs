@@ -1,7 +1,12 @@
-//! The native protocol's server side: decodes a request, hands it to the service with a ticket, and answers when the
-//! outcome is known, on whatever thread brings it. No task per request, no state per connection. Routing, retries and
-//! deadlines are the service's; framing and TLS are transport-quic's. Each answer is in the version of its request, so a client
-//! that cannot skip fields is never sent one that it does not know.
+//! The server side of the native protocol.
+//!
+//! The gateway decodes a request and submits it to the `Service`. The thread that delivers the outcome also
+//! sends the response, so there is no task per request and no state per connection. Admin requests go to an
+//! `Admin` instead. The service handles routing, retries and timeouts, and transport-quic handles framing and
+//! TLS.
+//!
+//! Each response uses the protocol version of its request. A client that cannot skip unknown fields therefore
+//! never receives one.
 
 mod answers;
 mod commands;
@@ -24,29 +29,32 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use transport_quic::{CertifiedName, ClientSink};
 
-/// What the node knows about the cluster. Called on network threads: must not block.
+/// Handles the requests that inspect or manage the cluster. The methods are called on network threads, so
+/// they must not block.
 pub trait Admin: Send + Sync {
-    /// Milliseconds since 1970.
+    /// Returns the current time in milliseconds since 1970.
     fn clock(&self) -> u64;
-    /// The cluster in one screen.
+    /// Returns a summary of the cluster's status.
     fn status(&self) -> Status;
-    /// All ranges in key order. `done` is called once, from any thread.
+    /// Lists all ranges in key order. `done` is called exactly once, from any thread.
     fn ranges(&self, done: Done);
-    /// Who serves what; the ranges only if asked for.
+    /// Returns the routing information that clients need to find leaders. It includes the ranges only if
+    /// `with_ranges` is set.
     fn routes(&self, with_ranges: bool) -> Routes;
-    /// All nodes by id.
+    /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<NodeRow>;
-    /// This node's replica of a range.
+    /// Passes a description of this node's replica of `range` to `done`.
     fn replica(&self, range: GroupId, done: Done);
-    /// How much the ranges led here are used.
+    /// Returns the load of each range that this node leads.
     fn loads(&self) -> Vec<LoadRow>;
-    /// How the last audits of the ranges here ended.
+    /// Returns the result of the latest audit of each range on this node.
     fn audits(&self) -> Vec<AuditRow>;
-    /// Whether the nodes' wall clocks agree.
+    /// Returns a comparison of the nodes' wall clocks.
     fn clocks(&self) -> Vec<ClockRow>;
-    /// What is known where replicas and leaders are placed.
+    /// Passes the encoded cluster state, on which the placement of replicas and leaders is based, to `done`.
     fn cluster_state(&self, client: Option<SocketAddr>, done: Done);
-    /// Checks an order that came without a condition, and submits it with one.
+    /// Validates an admin request that an older client sent without a precondition, adds the precondition,
+    /// and submits the request to the meta group.
     fn order(
         self: Arc<Self>,
         client: Option<SocketAddr>,
@@ -54,21 +62,23 @@ pub trait Admin: Send + Sync {
         timeout: Duration,
         done: Ordered,
     );
-    /// Puts a question to all nodes.
+    /// Sends the encoded `question` to all nodes, and passes their answers to `done`.
     fn inquire(self: Arc<Self>, question: Bytes, done: Done);
-    /// A node wants to join; `caller` is the one whose certificate it shows.
+    /// Handles a node's request to join the cluster. `caller` is the node ID in the sender's certificate, if
+    /// it has one.
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done);
-    /// Splits ranges, within this time.
+    /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
     fn split(&self, order: SplitOrder, timeout: Duration, done: Done);
 }
 
-/// Takes the response to a request that takes a while.
+/// A callback that receives the response to an asynchronous request.
 pub type Done = Box<dyn FnOnce(Response<'static>) + Send>;
 
-/// Takes the outcome of an order.
+/// A callback that receives the outcome of an admin request to the meta group.
 pub type Ordered = Box<dyn FnOnce(Outcome) + Send>;
 
-/// The way back to a client. Dropping it unsent tells the client that the outcome is unknown.
+/// A handle for sending the response to one request. If it is dropped without a response, the client sees an
+/// unknown outcome.
 pub trait Reply: Send + 'static {
     /// Sends the encoded response. Must not block.
     fn send(self, payload: Bytes);
@@ -98,26 +108,26 @@ struct Waiting<R> {
     version: Version,
 }
 
-/// A request for the service, or what becomes of it without the service.
+/// A request to submit to the service, or an `Aside` if the request is handled in another way.
 type Prepared = Result<(service::Request, Asked), Aside>;
 
-/// What does not go to the service.
+/// The action for a request that is not submitted directly to the service.
 enum Aside {
-    /// The answer, at once.
+    /// Send this response immediately.
     Answer(Box<Response<'static>>),
-    /// The workers are asked for all ranges here.
+    /// List the ranges, which requires a query to this node's workers.
     Ranges,
-    /// A worker is asked for one.
+    /// Query a worker for its replica of this range.
     Replica(GroupId),
-    /// The meta group is asked for what it knows.
+    /// Read the cluster state from the meta group.
     Picture,
-    /// The node checks an order before it goes to the meta group.
+    /// Validate an admin request on this node before it is submitted to the meta group.
     Order(Box<meta::Command>, Duration),
-    /// All nodes are asked.
+    /// Send this question to all nodes.
     Inquire(Bytes),
-    /// The meta group is asked whether a node may join.
+    /// Ask the meta group to admit a new node.
     Join(Bytes),
-    /// Ranges are split.
+    /// Split ranges within the given timeout.
     Split(SplitOrder, Duration),
 }
 
@@ -132,7 +142,8 @@ fn at_once(response: Response<'static>) -> Prepared {
 }
 
 impl<R: Reply> Native<R> {
-    /// `limits` bound keys and values; a client names its own deadline.
+    /// Creates the gateway. `limits` restricts the sizes of keys and values. The timeout is not taken from
+    /// `limits`, because each request carries its own.
     pub fn new(
         service: Arc<dyn Service>,
         admin: Arc<dyn Admin>,
@@ -149,7 +160,8 @@ impl<R: Reply> Native<R> {
         }))
     }
 
-    /// Takes one request of a client; `caller`: a node, by its certificate. Never blocks.
+    /// Handles one request without blocking. `caller` is the sender's node ID if it presented a node
+    /// certificate.
     pub fn call(&self, caller: Option<NodeId>, client: Option<Arc<dyn Caller>>, payload: &Bytes, reply: R) {
         let version = Version::of(payload);
         match self.0.prepare(payload) {
@@ -200,7 +212,7 @@ impl<R: Reply> Native<R> {
         }
     }
 
-    /// Requests whose outcome is not known yet.
+    /// Returns the number of requests that were submitted to the service and have no outcome yet.
     pub fn waiting(&self) -> usize {
         self.0.lock().len()
     }
@@ -306,7 +318,8 @@ impl<R> Inner<R> {
         ))
     }
 
-    /// A request's key to route by, and its encoded command or query; None: it names no key.
+    /// Returns the routing key and the encoded command or query for a data request, or `None` if the request
+    /// names no key.
     fn body<'a>(&self, request: &Request<'a>) -> Result<Option<Body<'a>>, Box<Response<'static>>> {
         let Request::Once { mark, write } = request else {
             return Ok(commands::body(request));
@@ -316,7 +329,8 @@ impl<R> Inner<R> {
         Ok(commands::body(&write).map(|(key, command, asked)| (key, commands::once(*mark, &command), asked)))
     }
 
-    /// Refuses what is too large or does not belong together.
+    /// Rejects a request that exceeds a limit, has an invalid argument, or combines keys that do not share a
+    /// tag.
     fn check(&self, request: &Request<'_>) -> Result<(), Box<Response<'static>>> {
         match request {
             Request::Get { key } | Request::Delete { key } | Request::Ttl { key } => self.check_sizes(*key, None),
@@ -344,7 +358,7 @@ impl<R> Inner<R> {
                 self.check_sizes(*start, None)?;
                 self.check_sizes(end.unwrap_or_default(), None)?;
                 if *limit == 0 {
-                    Err(bad_request("a scan of no keys".to_string()))
+                    Err(bad_request("the limit of a scan must be at least 1".to_string()))
                 } else {
                     Ok(())
                 }
@@ -366,7 +380,7 @@ impl<R> Inner<R> {
             | Request::Clocks
             | Request::Picture
             | Request::Inquire { .. }
-            | Request::Once { .. } // its write is checked when it is read
+            | Request::Once { .. } // `body` checks the inner write after decoding it.
             | Request::Init
             | Request::Join { .. }
             | Request::Meta { .. } => Ok(()),
@@ -385,15 +399,17 @@ impl<R> Inner<R> {
         }
     }
 
-    /// An operator says what is to be done; what nodes tell of themselves, only they say.
+    /// Checks that a client may send `command` to the meta group. The command must be an admin request that
+    /// all nodes support. Commands with which nodes report their own state are rejected.
     fn check_order(&self, command: &[u8]) -> Result<(), Box<Response<'static>>> {
         match meta::Command::decode(command) {
             Err(_) => Err(bad_request(
-                "an order that this node does not understand: is flotilla of the same version there?"
+                "the node cannot decode this admin request: check that the client and the node run the same \
+                 version"
                     .to_owned(),
             )),
             Ok(command) if !command.is_order() => Err(bad_request(
-                "only nodes themselves say this to the meta group".to_owned(),
+                "only nodes can send this command to the meta group".to_owned(),
             )),
             Ok(command) if command.feature_level() > 0 && !self.service.allows(command.feature_level()) => {
                 Err(bad_request(meta::Failed::Outdated.to_string()))
@@ -402,7 +418,8 @@ impl<R> Inner<R> {
         }
     }
 
-    /// The keys of one request, with their values: they must be in one range, wherever ranges end.
+    /// Checks the number and the sizes of a request's keys and values. The keys must also share a tag, so
+    /// that they are in one range wherever ranges are split.
     fn check_together<'a>(
         &self,
         pairs: impl ExactSizeIterator<Item = (Slice<'a>, Option<Slice<'a>>)>,
@@ -426,7 +443,7 @@ impl<R> Inner<R> {
 fn check_ttl(ttl_ms: Option<u64>, least: u64) -> Result<(), Box<Response<'static>>> {
     match ttl_ms {
         Some(ttl_ms) if !(least..=TTL_MS_MAX).contains(&ttl_ms) => Err(bad_request(format!(
-            "a time to live is from {least} ms to 1,000 years, not {ttl_ms} ms"
+            "the time to live must be between {least} ms and 1,000 years, but is {ttl_ms} ms"
         ))),
         _ => Ok(()),
     }
@@ -439,7 +456,7 @@ fn parts_of<'a>(operation: &Operation<'a>) -> (Slice<'a>, Option<Slice<'a>>) {
     }
 }
 
-/// The answer to a request for several keys that names none.
+/// Returns the response to a multi-key request whose list of keys is empty.
 fn of_no_keys(request: &Request<'_>) -> Response<'static> {
     match request {
         Request::GetMany { .. } => Response::Values(Vec::new()),
@@ -470,7 +487,7 @@ fn bad_request(why: String) -> Box<Response<'static>> {
     reject(Rejection::BadRequest(why))
 }
 
-/// What is for the meta group goes there as it is.
+/// Returns the routing for a request to the meta group, whose payload is forwarded unchanged.
 fn to_meta(kind: Kind, payload: Bytes) -> (Target, Kind, Bytes, Asked) {
     (Target::Group(GroupId::META), kind, payload, Asked::Meta)
 }

@@ -1,7 +1,9 @@
-//! The page at `/ui/`: files that are compiled in, and the JSON that they show. It changes nothing.
+//! Serves the read-only web page at `/ui/`, which consists of embedded static files and the JSON documents
+//! that they display.
 //!
-//! It shows keys, so by default it is served only to the node's own machine, even if the port is open for Prometheus.
-//! The host that a browser names is checked, too: any web site can make its own name stand for a loopback address.
+//! The page shows keys. By default it is therefore served only to the node's own machine, even if the port is
+//! open for Prometheus. The `Host` header is checked too, because any web site can make its own name resolve
+//! to a loopback address (DNS rebinding).
 
 use crate::options::PageAccess;
 use axum::Router;
@@ -35,11 +37,11 @@ pub(crate) trait PageSource: Send + Sync {
     fn heat(&self, of_hours: bool) -> String;
 }
 
-/// What the page shows, and to whom. The default one has nothing to show.
+/// The data source and the access setting of the web page. The default value has no data source.
 #[derive(Clone, Default)]
 pub struct Page {
     pub(crate) access: PageAccess,
-    /// None: the node belongs to no cluster yet.
+    /// The source of the JSON documents. `None` while the node does not belong to a cluster.
     pub(crate) source: Option<Arc<dyn PageSource>>,
 }
 
@@ -106,9 +108,10 @@ fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'s
         PageAccess::Any => None,
         PageAccess::Loopback if is_local && is_loopback(caller) => None,
         PageAccess::Loopback => Some(
-            "this page is shown only on the node's own machine, as localhost: forward its port with `ssh -L`, or set page.access to any\n",
+            "this page is served only to the node's own machine, as localhost: forward the port with \
+             `ssh -L`, or set page.access to `any`\n",
         ),
-        PageAccess::None => Some("this page is switched off: page.access is none\n"),
+        PageAccess::None => Some("this page is disabled because page.access is `none`\n"),
     }
 }
 
@@ -140,7 +143,11 @@ async fn heat(State(source): Shown, RawQuery(query): RawQuery) -> Response {
         None | Some("span=minutes") => false,
         Some("span=hours") => true,
         Some(_) => {
-            return (StatusCode::BAD_REQUEST, "ask for ?span=minutes or ?span=hours\n").into_response();
+            return (
+                StatusCode::BAD_REQUEST,
+                "invalid query: use ?span=minutes or ?span=hours\n",
+            )
+                .into_response();
         }
     };
     let write = move || Some(source?.heat(of_hours));

@@ -1,4 +1,7 @@
-//! The commands on single bits of values. Writes are commands of the range's log; reads fetch the value, and `bits.rs` looks at it.
+//! The bitmap commands.
+//!
+//! Writes are executed by the range's state machine. Reads fetch the value, and the gateway evaluates it with
+//! `protocol/bits.rs`.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, commands};
 use crate::limits::COMBINED_MAX;
@@ -9,15 +12,15 @@ use flotilla_kv::{BitOperation, Query, Slice, StringCommand, number};
 
 /// The commands of this family. `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "bitcount" -2 [readonly] (1 1 1) bitmap "Count the ones in a value." => bitcount;
-    "bitop" -4 [write denyoom] (2 -1 1) bitmap "Combine values of one tag bit by bit." => bitop;
-    "bitpos" -3 [readonly] (1 1 1) bitmap "Find the first one or zero in a value." => bitpos;
+    "bitcount" -2 [readonly] (1 1 1) bitmap "Count the set bits in a value." => bitcount;
+    "bitop" -4 [write denyoom] (2 -1 1) bitmap "Apply a bitwise operation to keys that share a tag." => bitop;
+    "bitpos" -3 [readonly] (1 1 1) bitmap "Find the first set or clear bit in a value." => bitpos;
     "getbit" 3 [readonly fast] (1 1 1) bitmap "Read a bit of a value." => getbit;
     "setbit" 4 [write denyoom] (1 1 1) bitmap "Set or clear a bit of a value." => setbit;
 };
 
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
-/// Redis has no longer values.
+/// The largest bit offset that Redis accepts, because its values are limited to 512 MiB.
 const OFFSET_MAX: i64 = (1 << 32) - 1;
 
 fn offset(call: &Call<'_>) -> Result<i64, Refused> {
@@ -71,13 +74,14 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
     call.demand_together(to.0, "BITOP")?;
     let places: Vec<usize> = (3..call.arguments.len()).collect();
     if places.len() > COMBINED_MAX {
-        return Err(format!("ERR BITOP takes up to {COMBINED_MAX} source keys").into());
+        return Err(format!("ERR too many source keys: BITOP accepts at most {COMBINED_MAX}").into());
     }
     let keys = call.slices(&places);
     call.write(StringCommand::Combine { operation, to, keys }, Shape::Plain)
 }
 
-/// What the arguments from this one on say. Where several are wrong, the error is the one that Redis finds first.
+/// Parses the range arguments of BITCOUNT or BITPOS, which start at index `first`. If several arguments are
+/// invalid, returns the error that Redis would report.
 fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
     let (count, is_count) = (call.arguments.len() - first, call.spec.name == "bitcount");
     if count > 3 || (is_count && count == 1) {

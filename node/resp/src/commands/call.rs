@@ -1,4 +1,7 @@
-//! One call of a command: its arguments, the state of its connection, and the ways to answer it. After MULTI, calls wait for EXEC.
+//! The context in which a command handler runs.
+//!
+//! A `Call` gives the handler the command's arguments, the state of the connection, and methods to write a
+//! reply or to build requests to ranges. After MULTI, calls are stored as `Queued` until EXEC.
 
 use super::help::HELP;
 use crate::fanout::gather::{Gather, Join, Watch};
@@ -23,11 +26,11 @@ pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
 const NO_DATABASE: &str =
-    "ERR this connection chose another database than 0, and there is none: nothing is done until SELECT 0";
-/// Bytes of a key in an error.
+    "ERR this connection selected a database that does not exist: run SELECT 0 before using keys";
+/// The maximum number of bytes of a key that an error message shows.
 const SHOWN_KEY_MAX: usize = 64;
 
-/// A command and the function that does it.
+/// The description of a command, and the function that executes it.
 pub(crate) struct Handler {
     pub(crate) spec: Spec,
     pub(crate) run: fn(&mut Call<'_>) -> Outcome,
@@ -61,28 +64,29 @@ macro_rules! commands {
 
 pub(crate) use commands;
 
-/// What a command's function returns: None if it has written its reply.
+/// The result of a command handler. `Ok(None)` means that the handler has already written the reply.
 pub(crate) type Outcome = Result<Option<Work>, Refused>;
 
-/// What a command still has to do.
+/// The requests that must be answered before a command's reply can be written.
 pub(crate) enum Work {
-    /// One request, whose answer has this shape.
+    /// One request, and the shape of the reply to build from its answer.
     One(Part, Shape),
-    /// Several requests.
+    /// Several requests, and the state that combines their answers.
     Many(Vec<Part>, Gather),
 }
 
-/// See the module.
+/// One invocation of a command, as its handler sees it.
 pub(crate) struct Call<'a> {
-    /// What all connections share.
+    /// The state that all connections of the node share.
     pub(crate) node: &'a Node,
-    /// What this connection has agreed with its client.
+    /// The settings and the transaction state of this connection.
     pub(crate) session: &'a mut SessionState,
-    /// The command.
+    /// The description of the command.
     pub(crate) spec: &'static Spec,
-    /// Its arguments, the name first; as many as its arity demands, keys and values within the limits.
+    /// The arguments, starting with the command's name. Their number and their lengths have already been
+    /// checked.
     pub(crate) arguments: Arguments<'a>,
-    /// Where its reply goes.
+    /// The buffer to which the reply is written.
     pub(crate) out: &'a mut BytesMut,
 }
 
@@ -95,12 +99,12 @@ impl<'a> Call<'a> {
         number::parse(self.argument(at)).ok_or(NOT_AN_INTEGER.into())
     }
 
-    /// True if this argument is this word, in any case.
+    /// Returns `true` if the argument at index `at` equals `word`, ignoring ASCII case.
     pub(crate) fn is(&self, at: usize, word: &str) -> bool {
         self.argument(at).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// Refuses a key that is too long.
+    /// Returns an error if `key` exceeds the configured maximum length.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Refused> {
         check_length("key", key.len(), self.node.options.key_bytes_max)
     }
@@ -133,13 +137,13 @@ impl<'a> Call<'a> {
         self.described_part(query.info(), Kind::Read, query.encode())
     }
 
-    /// Derives the routing, the ordering, the room for the reply and the version check from `info`.
+    /// Builds a request, and derives its routing, its ordering and the memory for its answer from `info`.
+    /// Returns an error if some node does not support the request's feature level.
     fn described_part(&self, info: CommandInfo<'_, '_>, kind: Kind, payload: Bytes) -> Result<Part, Refused> {
         if info.level > BASE_LEVEL && !self.node.service.allows(info.level) {
             let name = self.spec.name.to_uppercase();
-            let error = format!(
-                "ERR {name} needs all nodes to have this version or a newer one: nothing was changed"
-            );
+            let error =
+                format!("ERR {name} is not available until all nodes are upgraded: nothing was changed");
             return Err(error.into());
         }
         let key = info.keys.routing_key().expect("the command names a key");
@@ -154,11 +158,13 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Returns a request that is routed by `key`, is ordered against all keys of its range, and reserves no room
-    /// for its reply.
+    /// Returns a request that is routed by `key`, is ordered against all keys of its range, and reserves no
+    /// memory for its answer.
     pub(crate) fn encoded_part(&self, key: &[u8], kind: Kind, payload: Bytes) -> Result<Part, Refused> {
         if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(format!("ERR the command is longer than {PAYLOAD_BYTES_MAX} bytes").into());
+            return Err(
+                format!("ERR the command exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes").into(),
+            );
         }
         Ok(Part {
             group: self.node.service.group_of(key),
@@ -188,7 +194,8 @@ impl<'a> Call<'a> {
         places.iter().map(|at| Slice(self.argument(*at))).collect()
     }
 
-    /// The positions of the keys from the first argument on, by the group that serves them.
+    /// Treats all arguments after the command's name as keys, and returns their indexes for each group that
+    /// serves some of them.
     pub(crate) fn keys_by_group(&self) -> BTreeMap<GroupId, Vec<usize>> {
         let mut groups: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
         for at in 1..self.arguments.len() {
@@ -200,7 +207,8 @@ impl<'a> Call<'a> {
         groups
     }
 
-    /// Refuses keys that one range need not hold together with this one. `whose` they are is said then.
+    /// Returns a CROSSRANGE error unless every key of the command equals `first` or shares its tag. `whose`
+    /// names the command or transaction in the error.
     pub(crate) fn demand_together(&self, first: &[u8], whose: &str) -> Result<(), Refused> {
         let mut keys = self.spec.keys_of(&self.arguments);
         let Some(other) = keys.find(|key| !tag::together(first, key)) else {
@@ -220,7 +228,7 @@ impl<'a> Call<'a> {
         Err(Refused(parts.concat().into()))
     }
 
-    /// Refuses every database but 0.
+    /// Returns an error unless the argument at index `at` is 0, the number of the only database.
     pub(crate) fn demand_database(&self, at: usize) -> Result<(), Refused> {
         match i32::try_from(self.integer(at)?) {
             Ok(0) => Ok(()),
@@ -232,8 +240,9 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Refuses what concerns keys after a SELECT of a database that there is not. Some clients send it when they connect, and pass
-    /// over the error.
+    /// Returns an error if the command accesses keys after the client has selected a database that does not
+    /// exist. Some clients send SELECT when they connect and ignore its error, so they would otherwise write
+    /// to database 0.
     pub(crate) fn check_database(&self) -> Result<(), Refused> {
         match self.session.database == Database::Missing && self.spec.is_about_data() {
             true => Err(NO_DATABASE.into()),
@@ -241,7 +250,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The reply to HELP.
+    /// Writes the reply to the command's HELP subcommand.
     pub(crate) fn help(&mut self) {
         let name = self.spec.name;
         let lines = HELP
@@ -260,7 +269,8 @@ impl<'a> Call<'a> {
         reply.simple("    Prints this help.");
     }
 
-    /// Which subcommand this is.
+    /// Returns the lower-case name of the subcommand, or an error if it is unknown or has the wrong number of
+    /// arguments.
     pub(crate) fn subcommand(&self) -> Result<&'static str, Refused> {
         let given = self.argument(1);
         let found = self
@@ -284,41 +294,44 @@ impl<'a> Call<'a> {
     }
 }
 
-/// What a connection has agreed with its client.
+/// The settings and the transaction state of one connection.
 pub(crate) struct SessionState {
-    /// The version of the protocol.
+    /// The protocol version that the client has selected.
     pub(crate) protocol: Protocol,
-    /// It gave the password, or there is none.
+    /// Whether the client is authenticated. Always `true` if no password is set.
     pub(crate) authenticated: bool,
-    /// It did so at some time: after RESET it is no stranger.
+    /// Whether the client has ever authenticated. RESET does not clear this, so the authentication timeout
+    /// does not apply again.
     pub(crate) was_authenticated: bool,
-    /// What it chose by SELECT.
+    /// The database that the client has chosen with SELECT.
     pub(crate) database: Database,
-    /// Whether it wants replies.
+    /// The reply mode that the client has set with CLIENT REPLY.
     pub(crate) replies: Replies,
-    /// No further commands are taken; the connection ends once all replies are sent.
+    /// Whether the connection has stopped executing commands. It closes once all replies are sent.
     pub(crate) closing: bool,
-    /// What others may know about it.
+    /// The information about this client that CLIENT LIST shows.
     pub(crate) client: Arc<Client>,
-    /// Since MULTI.
+    /// The open transaction. It exists from MULTI until EXEC or DISCARD.
     pub(crate) transaction: Option<Transaction>,
-    /// Since the first WATCH.
+    /// The watched keys, with one entry for each WATCH command.
     pub(crate) watches: Vec<Arc<Watch>>,
 }
 
 impl SessionState {
-    /// Neither MULTI nor WATCH any more.
+    /// Discards the open transaction and all watched keys.
     pub(crate) fn forget_transaction(&mut self) {
         self.transaction = None;
         self.watches.clear();
     }
 
-    /// WATCH reads before what follows it on the connection is looked at: EXEC may follow, and needs what it saw.
+    /// Returns `true` while a WATCH is waiting for the versions of its keys. Later commands must wait,
+    /// because one of them may be an EXEC that needs those versions.
     pub(crate) fn is_looking(&self) -> bool {
         self.watches.iter().any(|watch| !watch.is_settled())
     }
 
-    /// An error to a command after MULTI: EXEC must not do a part of what was meant.
+    /// Marks the open transaction as failed because one of its commands was rejected. EXEC then aborts
+    /// instead of executing only some of the commands.
     pub(crate) fn spoil(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.is_spoilt = true;
@@ -326,30 +339,30 @@ impl SessionState {
     }
 }
 
-/// Where the keys of commands are.
+/// The database that a connection has selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Database {
-    /// The only one.
+    /// Database 0, which is the only one.
     Zero,
-    /// Another was asked for: nothing is done in this one instead.
+    /// A database that does not exist. Commands on keys fail instead of using database 0.
     Missing,
 }
 
-/// CLIENT REPLY.
+/// The reply mode of a connection, which CLIENT REPLY sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
-    /// Send them.
+    /// All replies are sent.
     On,
-    /// Send none.
+    /// No replies are sent.
     Off,
-    /// Send none to the next command.
+    /// The reply to the next command will be suppressed.
     SkipNext,
-    /// Send none to this one.
+    /// The reply to the current command is suppressed.
     Skip,
 }
 
 impl Replies {
-    /// For the next command.
+    /// Returns the reply mode that applies to the next command.
     pub(crate) fn of_next(self) -> Replies {
         match self {
             Replies::SkipNext => Replies::Skip,
@@ -359,19 +372,19 @@ impl Replies {
     }
 }
 
-/// What a connection has queued since MULTI.
+/// The commands that a connection has queued since MULTI.
 #[derive(Default)]
 pub(crate) struct Transaction {
     pub(crate) queued: Vec<Queued>,
-    /// Of the queued commands.
+    /// The total size of the queued commands, in bytes.
     pub(crate) bytes: usize,
-    /// A command was refused: EXEC will be too.
+    /// Whether a command was rejected while it was being queued. If so, EXEC aborts the transaction.
     pub(crate) is_spoilt: bool,
-    /// One of its keys.
+    /// The first key that was watched or queued. All other keys of the transaction must share its tag.
     pub(crate) key: Option<Bytes>,
 }
 
-/// A call that waits for EXEC, with a copy of its arguments.
+/// A command that is queued until EXEC, with a copy of its arguments.
 pub(crate) struct Queued {
     pub(crate) handler: &'static Handler,
     pub(crate) bytes: Vec<u8>,
@@ -393,7 +406,7 @@ impl Queued {
         }
     }
 
-    /// Runs it: what it replies, or what it asks of its range.
+    /// Runs the queued command's handler, which either writes a reply to `out` or returns its requests.
     pub(crate) fn run(&self, call: &mut Call<'_>, out: &mut BytesMut) -> Outcome {
         let mut call = Call {
             node: call.node,
@@ -407,20 +420,22 @@ impl Queued {
     }
 }
 
-/// Refuses what is longer than this node takes.
+/// Returns an error if `length` exceeds `length_max`. `what` is the word for the checked item in the error,
+/// such as "key".
 pub(crate) fn check_length(what: &str, length: usize, length_max: usize) -> Result<(), Refused> {
     if length <= length_max {
         return Ok(());
     }
-    Err(format!("ERR {what} too long: {length} bytes, this node takes up to {length_max}").into())
+    Err(format!("ERR {what} too long: {length} bytes, but the limit is {length_max} bytes").into())
 }
 
-/// The error for a wrong number of arguments.
+/// Returns the error for a call of the command `name` with the wrong number of arguments.
 pub(crate) fn wrong_arity(name: &str) -> Refused {
     format!("ERR wrong number of arguments for '{name}' command").into()
 }
 
-/// Client bytes in an error, cut as a C string of that length would be.
+/// Truncates `bytes` at the first NUL byte or after `length_max` bytes, as Redis does when it quotes client
+/// input in an error.
 pub(crate) fn as_c_string(bytes: &[u8], length_max: usize) -> &[u8] {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     &bytes[..end.min(length_max)]

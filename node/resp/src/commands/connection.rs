@@ -1,4 +1,4 @@
-//! The commands about the connection itself: greeting, authentication, names, leaving.
+//! The commands that manage the connection, such as HELLO, AUTH, CLIENT and QUIT.
 
 use super::call::{Call, Database, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
 use crate::limits::CLIENT_NAME_BYTES_MAX;
@@ -10,18 +10,18 @@ use std::sync::{Arc, PoisonError};
 /// The commands of this family. `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "auth" -2 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Authenticate." => auth;
-    "client" -2 [] (0 0 0) connection "Ask and tell about connections." => client, {
+    "client" -2 [] (0 0 0) connection "Inspect and configure connections." => client, {
         "getname" 2 "help" 2 "id" 2 "info" 2 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
     };
-    "echo" 2 [loading stale fast] (0 0 0) connection "Reply with the argument." => echo;
-    "hello" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Choose the version of the protocol."
+    "echo" 2 [loading stale fast] (0 0 0) connection "Return the argument." => echo;
+    "hello" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Select the protocol version."
         => hello;
-    "ping" -1 [fast] (0 0 0) connection "Reply with PONG or the argument." => ping;
+    "ping" -1 [fast] (0 0 0) connection "Return PONG or the argument." => ping;
     "quit" -1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Close the connection."
         => quit;
-    "reset" 1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Begin anew on this connection."
+    "reset" 1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Reset the connection's state."
         => reset;
-    "select" 2 [loading stale fast] (0 0 0) connection "Choose the database; there is only 0." => select;
+    "select" 2 [loading stale fast] (0 0 0) connection "Select the database. Only 0 exists." => select;
 };
 
 fn ping(call: &mut Call<'_>) -> Outcome {
@@ -102,7 +102,8 @@ fn authenticate(call: &mut Call<'_>, user: &[u8], password_at: usize) -> Result<
     Ok(())
 }
 
-/// Compares in a time that does not depend on where they differ.
+/// Returns `true` if the passwords are equal. The running time does not depend on the position at which they
+/// differ.
 fn equal(secret: &[u8], given: &[u8]) -> bool {
     let difference = secret.iter().zip(given).fold(0, |found, (a, b)| found | (a ^ b));
     secret.len() == given.len() && difference == 0
@@ -134,7 +135,8 @@ const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client
     HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
     version at the same time";
 
-/// Authenticates, and finds the name to set.
+/// Processes the options of HELLO. Authenticates the client if AUTH is given, and returns the index of
+/// SETNAME's argument, if any.
 fn hello_options(call: &mut Call<'_>) -> Result<Option<usize>, Refused> {
     let (mut at, mut name_at) = (2, None);
     while at < call.arguments.len() {
@@ -292,7 +294,8 @@ fn client_list(call: &mut Call<'_>) -> Result<(), Refused> {
     Ok(())
 }
 
-/// All clients are of the type "normal"; Redis knows some more.
+/// Returns `true` if the argument at index `at` is the client type `normal`, which all clients here have.
+/// Returns `false` for the other client types of Redis, and an error for an unknown type.
 fn is_normal(call: &Call<'_>, at: usize) -> Result<bool, Refused> {
     match ["master", "replica", "slave", "pubsub"]
         .iter()

@@ -1,6 +1,7 @@
-//! What HELP says of the subcommands that there are here, in the words of Redis.
+//! The texts of the HELP subcommands. They list only the supported subcommands, mostly in the wording of
+//! Redis.
 
-/// By the name of the command: its subcommands, each line as it is replied.
+/// The name of each command that has subcommands, and the lines of its help text.
 pub(crate) const HELP: &[(&str, &[&str])] = &[
     (
         "acl",
@@ -34,7 +35,7 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
             "REPLY (ON|OFF|SKIP)",
             "    Control the replies sent to the current connection.",
             "SETINFO (LIB-NAME|LIB-VER) <value>",
-            "    Tell the name or the version of the client's library.",
+            "    Set the name or the version of the client library.",
             "SETNAME <name>",
             "    Assign the name <name> to the current connection.",
         ],
@@ -66,7 +67,7 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
             "GET <pattern>",
             "    Return parameters matching the glob-like <pattern> and their values.",
             "SET <directive> <value>",
-            "    Refused, unless <directive> has this <value>: settings are made in flotilla.toml.",
+            "    Fails unless <directive> already has this <value>. Change settings in flotilla.toml.",
         ],
     ),
     (
@@ -85,7 +86,7 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
         "memory",
         &[
             "USAGE <key> [SAMPLES <count>]",
-            "    Return the bytes that <key> and its value take where they are stored.",
+            "    Return the stored size of <key> and its value in bytes.",
         ],
     ),
     ("module", &["LIST", "    Return a list of loaded modules."]),
@@ -96,9 +97,9 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
             "    Return the kind of internal representation used in order to store the value",
             "    associated with a <key>.",
             "FREQ <key>",
-            "    Return the access frequency index of the <key>: it is not tracked.",
+            "    Not supported, because access frequencies are not tracked.",
             "IDLETIME <key>",
-            "    Return the idle time of the <key>: it is not tracked.",
+            "    Not supported, because idle times are not tracked.",
             "REFCOUNT <key>",
             "    Return the number of references of the value associated with the specified",
             "    <key>.",

@@ -1,4 +1,4 @@
-//! The commands on keys of any type: existence, deadlines, walking.
+//! The commands that work on keys of any type, such as DEL, EXISTS, EXPIRE and SCAN.
 
 use super::call::{Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, commands};
 use super::string::read_many;
@@ -15,31 +15,31 @@ use flotilla_kv::{ExpireCondition, KeyCommand, Lifetime, Query, Slice};
 
 /// The commands of this family. `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "copy" -3 [write denyoom] (1 2 1) generic "Give a key of the same tag the same value and deadline." => copy;
-    "del" -2 [write] (1 -1 1) generic "Remove keys." => del;
-    "exists" -2 [readonly fast] (1 -1 1) generic "Count which of these keys exist." => exists;
+    "copy" -3 [write denyoom] (1 2 1) generic "Copy a value and its expiry time to a key with the same tag." => copy;
+    "del" -2 [write] (1 -1 1) generic "Delete keys." => del;
+    "exists" -2 [readonly fast] (1 -1 1) generic "Count how many of the given keys exist." => exists;
     "expire" -3 [write fast] (1 1 1) generic "Set a time to live in seconds." => expire;
-    "expireat" -3 [write fast] (1 1 1) generic "Set a deadline in seconds since 1970." => expireat;
-    "expiretime" 2 [readonly fast] (1 1 1) generic "The deadline in seconds since 1970." => expiretime;
-    "flotilla.scan" -3 [readonly] (0 0 0) flotilla "Keys in order, with values if asked for, over all ranges." => walk;
-    "keys" 2 [readonly] (0 0 0) generic "All keys that match a pattern." => keys;
-    "memory" -2 [] (2 2 1) server "The bytes that a key takes." => memory, { "help" 2 "usage" -3 };
-    "object" -2 [] (2 2 1) generic "How a value is stored." => object, {
+    "expireat" -3 [write fast] (1 1 1) generic "Set the expiry time as Unix time in seconds." => expireat;
+    "expiretime" 2 [readonly fast] (1 1 1) generic "Return the expiry time as Unix time in seconds." => expiretime;
+    "flotilla.scan" -3 [readonly] (0 0 0) flotilla "List keys in order, optionally with values." => walk;
+    "keys" 2 [readonly] (0 0 0) generic "List all keys that match a pattern." => keys;
+    "memory" -2 [] (2 2 1) server "Return the stored size of a key and its value." => memory, { "help" 2 "usage" -3 };
+    "object" -2 [] (2 2 1) generic "Inspect how a value is stored." => object, {
         "encoding" 3 "freq" 3 "help" 2 "idletime" 3 "refcount" 3
     };
-    "persist" 2 [write fast] (1 1 1) generic "Remove the deadline." => persist;
+    "persist" 2 [write fast] (1 1 1) generic "Remove the expiry time." => persist;
     "pexpire" -3 [write fast] (1 1 1) generic "Set a time to live in milliseconds." => pexpire;
-    "pexpireat" -3 [write fast] (1 1 1) generic "Set a deadline in milliseconds since 1970." => pexpireat;
-    "pexpiretime" 2 [readonly fast] (1 1 1) generic "The deadline in milliseconds since 1970." => pexpiretime;
-    "pttl" 2 [readonly fast] (1 1 1) generic "The time to live in milliseconds." => pttl;
-    "randomkey" 1 [readonly] (0 0 0) generic "Some key." => randomkey;
-    "rename" 3 [write] (1 2 1) generic "Give a key of the same tag its value and deadline." => rename;
+    "pexpireat" -3 [write fast] (1 1 1) generic "Set the expiry time as Unix time in milliseconds." => pexpireat;
+    "pexpiretime" 2 [readonly fast] (1 1 1) generic "Return the expiry time as Unix time in milliseconds." => pexpiretime;
+    "pttl" 2 [readonly fast] (1 1 1) generic "Return the time to live in milliseconds." => pttl;
+    "randomkey" 1 [readonly] (0 0 0) generic "Return a random key." => randomkey;
+    "rename" 3 [write] (1 2 1) generic "Rename a key. Both names must share a tag." => rename;
     "renamenx" 3 [write fast] (1 2 1) generic "Rename if the new key does not exist." => renamenx;
-    "scan" -2 [readonly] (0 0 0) generic "Walk over the keys." => scan;
-    "touch" -2 [readonly fast] (1 -1 1) generic "Count which of these keys exist." => exists;
-    "ttl" 2 [readonly fast] (1 1 1) generic "The time to live in seconds." => ttl;
-    "type" 2 [readonly fast] (1 1 1) generic "The type of a value." => type_of;
-    "unlink" -2 [write fast] (1 -1 1) generic "Remove keys." => del;
+    "scan" -2 [readonly] (0 0 0) generic "Iterate over the keys with a cursor." => scan;
+    "touch" -2 [readonly fast] (1 -1 1) generic "Count how many of the given keys exist." => exists;
+    "ttl" 2 [readonly fast] (1 1 1) generic "Return the time to live in seconds." => ttl;
+    "type" 2 [readonly fast] (1 1 1) generic "Return the type of a value." => type_of;
+    "unlink" -2 [write fast] (1 -1 1) generic "Delete keys." => del;
 };
 
 fn del(call: &mut Call<'_>) -> Outcome {
@@ -97,7 +97,7 @@ fn type_of(call: &mut Call<'_>) -> Outcome {
     call.read(&Query::Exists { keys: vec![key] }, Shape::TypeName)
 }
 
-/// Values are kept as they came, whatever they say: what Redis calls raw.
+/// Executes OBJECT. Values are stored as plain bytes whatever they contain, so the encoding is always `raw`.
 fn object(call: &mut Call<'_>) -> Outcome {
     let shape = match call.subcommand()? {
         "help" => {
@@ -278,7 +278,7 @@ fn scan_count(call: &Call<'_>, at: usize) -> Result<u32, Refused> {
         .min(SCAN_EXAMINED_MAX))
 }
 
-/// No key has another type than string.
+/// Writes the empty reply to a SCAN that filters by a type other than `string`, which is the only type.
 fn empty_scan(call: &mut Call<'_>) -> Outcome {
     let mut reply = call.reply();
     reply.array(2);
@@ -287,7 +287,8 @@ fn empty_scan(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// `FLOTILLA.SCAN start end [LIMIT n] [VALUES]`: keys in order over all ranges; an empty end is the end of the key space.
+/// Executes `FLOTILLA.SCAN start end [LIMIT n] [VALUES]`, which lists keys in order across all ranges. An
+/// empty `end` means the end of the key space.
 fn walk(call: &mut Call<'_>) -> Outcome {
     let (start, end) = (call.argument(1), call.argument(2));
     let (mut limit, mut values, mut at) = (WALK_KEYS_DEFAULT, false, 3);

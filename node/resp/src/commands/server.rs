@@ -1,4 +1,4 @@
-//! The commands about the node and its data as a whole.
+//! The commands that concern the node or the whole database, such as INFO, CONFIG, DBSIZE and FLUSHALL.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use crate::fanout::counts::{Count, Info};
@@ -19,10 +19,10 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
         "get" -3 "help" 2 "set" -4
     };
     "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys." => dbsize;
-    "flushall" -1 [write] (0 0 0) server "Remove all keys, if the node allows it." => flush;
-    "flushdb" -1 [write] (0 0 0) server "Remove all keys, if the node allows it." => flush;
-    "info" -1 [loading stale] (0 0 0) server "Facts about this node." => info;
-    "time" 1 [loading stale fast] (0 0 0) server "This node's clock." => time;
+    "flushall" -1 [write] (0 0 0) server "Delete all keys. Requires `resp.allow_flush`." => flush;
+    "flushdb" -1 [write] (0 0 0) server "Delete all keys. Requires `resp.allow_flush`." => flush;
+    "info" -1 [loading stale] (0 0 0) server "Return information and statistics about this node." => info;
+    "time" 1 [loading stale fast] (0 0 0) server "Return this node's wall-clock time." => time;
 };
 
 fn dbsize(call: &mut Call<'_>) -> Outcome {
@@ -43,10 +43,11 @@ fn flush(call: &mut Call<'_>) -> Outcome {
     if !call.node.options.allow_flush {
         let name = call.spec.name.to_uppercase();
         return Err(
-            format!("NOPERM {name} is switched off on this node: set resp.allow_flush to allow it").into(),
+            format!("NOPERM {name} is disabled on this node: set resp.allow_flush to enable it").into(),
         );
     }
-    // Without a fence, the first attempt could arrive after the reply and delete later writes.
+    // Retry only if all nodes support fencing. Without it, the first attempt could arrive after the reply and
+    // delete later writes.
     let retry_time = match call.node.service.allows(FENCING_LEVEL) {
         true => call.node.options.request_timeout,
         false => Duration::ZERO,
@@ -73,7 +74,8 @@ fn info(call: &mut Call<'_>) -> Outcome {
     let wanted_ones = sections.iter().filter(|(name, _)| wanted(&name.to_lowercase()));
     let texts = wanted_ones.map(|(name, text)| format!("# {name}\r\n{}", text(call)));
     let text = texts.collect::<Vec<_>>().join("\r\n");
-    // All ranges are asked: who connects and sends a plain INFO does not wait for them.
+    // The keyspace section needs an answer from every range. A plain INFO omits it, so that clients that send
+    // INFO when they connect do not have to wait.
     let counts = ["all", "everything", "keyspace"];
     if !(1..call.arguments.len()).any(|at| counts.iter().any(|name| call.is(at, name))) {
         call.reply().verbatim(&text);
@@ -83,7 +85,7 @@ fn info(call: &mut Call<'_>) -> Outcome {
     Ok(Some(Work::Many(parts, Gather::new(Join::Info(Box::new(info))))))
 }
 
-/// Writes one section of INFO.
+/// A function that returns the text of one section of INFO.
 type Section = fn(&Call<'_>) -> String;
 
 fn server(call: &Call<'_>) -> String {
@@ -109,7 +111,8 @@ fn clients(call: &Call<'_>) -> String {
     format!("connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:0\r\n")
 }
 
-/// All memory of the process, as far as the system tells. There is no other measure of what is used.
+/// Returns the memory section of INFO. `used_memory` is the resident size of the whole process as the
+/// operating system reports it, because no finer measure is available.
 fn memory() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let machine = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -135,7 +138,7 @@ fn memory() -> String {
     text + "maxmemory_policy:noeviction\r\n"
 }
 
-/// A size as Redis writes it for people.
+/// Formats a size in the way that Redis does for the `_human` fields of INFO.
 fn readable(bytes: u64) -> String {
     const UNITS: [(u32, char); 4] = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
     let Some((shift, unit)) = UNITS.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
@@ -198,7 +201,8 @@ fn config(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// The arguments of CONFIG SET: parameters and values. It changes nothing, and is refused unless all is so already.
+/// Executes CONFIG SET, which never changes a setting. It succeeds only if every given parameter already has
+/// the given value.
 fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
     if !call.arguments.len().is_multiple_of(2) {
         return Err(SYNTAX.into());
@@ -224,7 +228,7 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
     Ok(None)
 }
 
-/// Parameters of Redis that say how it is here.
+/// Returns the Redis parameters that CONFIG GET supports, with values that describe this node.
 fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
     let options = &call.node.options;
     let idle = options.idle_timeout.map_or(0, |timeout| timeout.as_secs());

@@ -1,4 +1,4 @@
-//! The commands on string values: arguments to state machine commands and queries.
+//! The string commands. Each handler translates its arguments into a command or a query of the state machine.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands, wrong_arity};
 use crate::fanout::gather::{Gather, Join};
@@ -11,26 +11,26 @@ use flotilla_service::Kind;
 /// The commands of this family. `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "append" 3 [write denyoom fast] (1 1 1) string "Append to a value." => append;
-    "decr" 2 [write denyoom fast] (1 1 1) string "Subtract one from an integer." => decr;
-    "decrby" 3 [write denyoom fast] (1 1 1) string "Subtract from an integer." => decrby;
+    "decr" 2 [write denyoom fast] (1 1 1) string "Decrement an integer by one." => decr;
+    "decrby" 3 [write denyoom fast] (1 1 1) string "Decrement an integer by a given amount." => decrby;
     "get" 2 [readonly fast] (1 1 1) string "Read a value." => get;
-    "getdel" 2 [write fast] (1 1 1) string "Read a value and remove the key." => getdel;
+    "getdel" 2 [write fast] (1 1 1) string "Read a value and delete the key." => getdel;
     "getex" -2 [write fast] (1 1 1) string "Read a value and change its time to live." => getex;
     "getrange" 4 [readonly] (1 1 1) string "Read part of a value." => getrange;
-    "getset" 3 [write denyoom fast] (1 1 1) string "Write a value and reply with the old one." => getset;
-    "incr" 2 [write denyoom fast] (1 1 1) string "Add one to an integer." => incr;
-    "incrby" 3 [write denyoom fast] (1 1 1) string "Add to an integer." => incrby;
-    "incrbyfloat" 3 [write denyoom fast] (1 1 1) string "Add to a number with a fraction." => incrbyfloat;
+    "getset" 3 [write denyoom fast] (1 1 1) string "Write a value and return the previous one." => getset;
+    "incr" 2 [write denyoom fast] (1 1 1) string "Increment an integer by one." => incr;
+    "incrby" 3 [write denyoom fast] (1 1 1) string "Increment an integer by a given amount." => incrby;
+    "incrbyfloat" 3 [write denyoom fast] (1 1 1) string "Increment a floating-point number." => incrbyfloat;
     "mget" -2 [readonly fast] (1 -1 1) string "Read several values." => mget;
-    "mset" -3 [write denyoom] (1 -1 2) string "Write several values of one tag at once." => mset;
-    "msetnx" -3 [write denyoom] (1 -1 2) string "Write several values of one tag if none of the keys exists."
+    "mset" -3 [write denyoom] (1 -1 2) string "Atomically write several keys that share a tag." => mset;
+    "msetnx" -3 [write denyoom] (1 -1 2) string "Write several keys that share a tag if none of them exists."
         => msetnx;
-    "psetex" 4 [write denyoom] (1 1 1) string "Write a value that lives for so many milliseconds." => psetex;
+    "psetex" 4 [write denyoom] (1 1 1) string "Write a value with a time to live in milliseconds." => psetex;
     "set" -3 [write denyoom] (1 1 1) string "Write a value." => set;
-    "setex" 4 [write denyoom] (1 1 1) string "Write a value that lives for so many seconds." => setex;
+    "setex" 4 [write denyoom] (1 1 1) string "Write a value with a time to live in seconds." => setex;
     "setnx" 3 [write denyoom fast] (1 1 1) string "Write a value if the key does not exist." => setnx;
     "setrange" 4 [write denyoom] (1 1 1) string "Overwrite part of a value." => setrange;
-    "strlen" 2 [readonly fast] (1 1 1) string "The length of a value." => strlen;
+    "strlen" 2 [readonly fast] (1 1 1) string "Return the length of a value." => strlen;
     "substr" 4 [readonly] (1 1 1) string "Read part of a value (old name of GETRANGE)." => getrange;
 };
 
@@ -103,7 +103,7 @@ fn getex(call: &mut Call<'_>) -> Outcome {
     let options = Options::parse(call, 2, false)?;
     let key = Slice(call.argument(1));
     match options.lifetime(call) {
-        // A key that does not exist is null, whatever the time to live.
+        // As in Redis, a missing key gets a null reply even if the expiry option is invalid.
         Err(error) => call.read(&Query::Exists { keys: vec![key] }, Shape::ErrorIfPresent(error.0)),
         Ok(lifetime) if options.expiry.is_some() || options.persist => {
             call.write(StringCommand::Touch { key, lifetime }, Shape::Plain)
@@ -116,7 +116,8 @@ fn mget(call: &mut Call<'_>) -> Outcome {
     read_many(call, true)
 }
 
-/// Reads all keys that the arguments name, or counts them.
+/// Reads all keys in the arguments. The reply holds their values if `values` is set, and otherwise the number
+/// of keys that exist.
 pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     let value_bytes_max = call.node.options.value_bytes_max;
     let reading = Reading::new(&call.arguments, call.keys_by_group(), values, value_bytes_max);
@@ -233,12 +234,13 @@ struct Options {
 struct Expiry {
     unit: Unit,
     absolute: bool,
-    /// Which argument says how long.
+    /// The index of the argument that holds the time.
     at: usize,
 }
 
 impl Options {
-    /// Reads the options from this argument on.
+    /// Parses the options that start at argument `first`. `is_set` selects the options of SET instead of
+    /// those of GETEX.
     fn parse(call: &Call<'_>, first: usize, is_set: bool) -> Result<Options, Refused> {
         let mut options = Options::default();
         let mut at = first;
@@ -253,7 +255,8 @@ impl Options {
         Ok(options)
     }
 
-    /// Takes an option without an argument; false: this is none, or it contradicts an earlier one.
+    /// Parses an option that has no value. Returns `false` if the argument is not such an option, or if it
+    /// conflicts with an earlier one.
     fn take_word(&mut self, call: &Call<'_>, at: usize, is_set: bool) -> bool {
         if is_set && call.is(at, "nx") && self.condition != Condition::Present {
             self.condition = Condition::Absent;
@@ -302,7 +305,8 @@ impl Options {
     }
 }
 
-/// A lifetime that must be above zero.
+/// Parses the argument at index `at` as a time to live, or as a Unix time if `absolute` is set. Returns an
+/// error unless the time is positive.
 fn positive_lifetime(call: &Call<'_>, at: usize, unit: Unit, absolute: bool) -> Result<Lifetime, Refused> {
     let amount = call.integer(at)?;
     let factor = if unit == Unit::Seconds { 1000 } else { 1 };

@@ -1,5 +1,8 @@
-//! Every command this gateway knows: arity, flags, where its keys are, what it does. The one source of arity errors,
-//! of COMMAND's replies and of docs/reference/redis.md. The commands that tell what is in the table, COMMAND and ACL, are here too.
+//! The table of all commands, which is collected from the files of the command families.
+//!
+//! The table holds each command's arity, flags, key positions and summary. It is the only source for arity
+//! errors, for the replies of COMMAND, and for the command list in docs/reference/redis.md. This file also
+//! implements COMMAND and ACL, which report on the table.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::{bitmap, connection, keys, server, string, tools, transaction};
@@ -9,7 +12,7 @@ use crate::protocol::spec::{CATEGORIES, Spec};
 use flotilla_kv::glob;
 use std::sync::LazyLock;
 
-/// The position in `COMMANDS` of a command, by its name in any case.
+/// Returns the index in `COMMANDS` of the command with this name, ignoring ASCII case.
 pub(crate) fn find(name: &[u8]) -> Option<usize> {
     let mut lower = [0; LONGEST_NAME];
     let lower = lower.get_mut(..name.len())?;
@@ -24,7 +27,7 @@ const LONGEST_NAME: usize = 16;
 
 /// The commands that report on the table itself.
 const INTROSPECTION: &[Handler] = commands! {
-    "acl" -2 [] (0 0 0) server "Ask about users; there is one." => acl, {
+    "acl" -2 [] (0 0 0) server "Inspect users and command categories. The only user is `default`." => acl, {
         "cat" -2 "help" 2 "users" 2 "whoami" 2
     };
     "command" -1 [loading stale] (0 0 0) server "Describe commands." => command, {
@@ -49,7 +52,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<&Handler>> = LazyLock::new(|| {
     all
 });
 
-/// What is known of each.
+/// Returns the descriptions of all commands, sorted by name.
 pub(crate) fn specs() -> impl Iterator<Item = &'static Spec> {
     COMMANDS.iter().map(|handler| &handler.spec)
 }
@@ -145,7 +148,7 @@ fn write_info(reply: &mut Reply<'_>, spec: &Spec) {
     categories
         .iter()
         .for_each(|category| reply.simple(&format!("@{category}")));
-    (0..3).for_each(|_| reply.set(0)); // tips, key specifications, subcommands
+    (0..3).for_each(|_| reply.set(0)); // Tips, key specifications and subcommands are empty.
 }
 
 fn write_docs(reply: &mut Reply<'_>, specs: &[Option<&'static Spec>]) {

@@ -1,5 +1,6 @@
-//! What tools and clients ask a server about itself before they work with it. Where there is nothing to tell, the reply is the one
-//! that Redis gives when it has nothing either.
+//! The commands that tools and client libraries use to inspect a server, such as ROLE, SLOWLOG and MODULE.
+//!
+//! If Flotilla lacks a feature, the reply is the one that Redis gives when the feature is unused or disabled.
 
 use super::call::{Call, Handler, Outcome, commands, wrong_arity};
 use crate::protocol::reply::Reply;
@@ -8,23 +9,23 @@ use flotilla_service::slow::Slow;
 
 /// The commands of this family. `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "asking" 1 [fast] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
-    "cluster" -2 [] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
-    "latency" -2 [] (0 0 0) server "Samples of high latencies: none are taken." => latency, {
+    "asking" 1 [fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
+    "cluster" -2 [] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
+    "latency" -2 [] (0 0 0) server "List latency samples. The list is always empty." => latency, {
         "help" 2 "history" 3 "latest" 2 "reset" -2
     };
-    "module" -2 [] (0 0 0) server "Loaded modules; there are none." => module, { "help" 2 "list" 2 };
-    "readonly" 1 [loading stale fast] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
-    "readwrite" 1 [loading stale fast] (0 0 0) cluster "Refused: Redis Cluster is another protocol." => cluster;
-    "role" 1 [noscript loading stale fast] (0 0 0) server "Every node is a master without replicas of its own." => role;
-    "slowlog" -2 [] (0 0 0) server "The slow requests of this node." => slowlog, {
+    "module" -2 [] (0 0 0) server "List modules. The list is always empty." => module, { "help" 2 "list" 2 };
+    "readonly" 1 [loading stale fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
+    "readwrite" 1 [loading stale fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
+    "role" 1 [noscript loading stale fast] (0 0 0) server "Report the node as a master without replicas." => role;
+    "slowlog" -2 [] (0 0 0) server "Inspect this node's log of slow requests." => slowlog, {
         "get" -2 "help" 2 "len" 2 "reset" 2
     };
-    "wait" 3 [noscript] (0 0 0) generic "How many followers have all writes that were answered." => wait;
+    "wait" 3 [noscript] (0 0 0) generic "Return how many followers store every acknowledged write." => wait;
 };
 
-/// CLUSTER and what belongs to it: a client of Redis Cluster would look for keys at nodes by a rule that is not ours. Every node
-/// takes every key.
+/// Rejects CLUSTER and the related commands. A Redis Cluster client would route keys by hash slot, which
+/// Flotilla does not use. Every node accepts every key.
 fn cluster(_: &mut Call<'_>) -> Outcome {
     Err("ERR This instance has cluster support disabled".into())
 }
@@ -75,7 +76,8 @@ fn slowlog(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// The six fields of Redis: clients take no more. So what only we know stands in the place of the further arguments.
+/// Writes one entry of SLOWLOG GET. Clients accept only the six fields that Redis sends, so the outcome, the
+/// range, the leader and the stages appear as an extra argument of the command.
 fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
     reply.array(6);
     [slow.id, slow.at / 1000, slow.micros]
@@ -96,7 +98,7 @@ fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
         .collect();
     reply.array(words.len());
     words.into_iter().for_each(|word| reply.bulk(word.as_bytes()));
-    // Jedis takes an address apart, whatever it is.
+    // Jedis always parses this field as `host:port`, so an unknown address needs that form too.
     reply.bulk(slow.client.as_deref().unwrap_or("?:0").as_bytes());
     reply.bulk(slow.client_name.as_deref().unwrap_or_default().as_bytes());
 }
@@ -110,7 +112,8 @@ fn role(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// What was answered before this has reached a majority, and nothing more is certain however long one waits.
+/// Executes WAIT, which replies immediately. Every acknowledged write is already stored on a majority, and
+/// waiting longer would not guarantee more.
 fn wait(call: &mut Call<'_>) -> Outcome {
     call.integer(1)?;
     match number::parse(call.argument(2)) {

@@ -1,6 +1,9 @@
-//! MULTI and what belongs to it. Commands are queued as they came and run at EXEC: what they ask of their range goes there as
-//! one command (`kv::Command::Transaction`), so that it is atomic, and takes effect once or not at all. Therefore all keys,
-//! the watched ones included, must share a tag.
+//! The transaction commands: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//!
+//! Commands after MULTI are queued unchanged, and their handlers run at EXEC. The resulting requests are sent
+//! to the range as one `flotilla_kv::Command::Exec`, or as a `Command::Transaction` while some node does not
+//! support `Exec`. The transaction is therefore atomic, and takes effect once or not at all. Because a single
+//! range executes it, all its keys must share a tag, including the watched keys.
 
 use super::call::{Call, Handler, Outcome, Queued, Transaction, Work, commands};
 use crate::fanout::gather::{ExecReply, Gather, Join, StepReply, Watch};
@@ -16,22 +19,22 @@ use std::sync::Arc;
 
 /// The commands of this family. `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "discard" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Forget what was queued since MULTI."
+    "discard" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Discard the queued commands."
         => discard;
     "exec" 1 [noscript loading stale skip_slowlog] (0 0 0) transactions
-        "Do what was queued since MULTI, unless a watched key has changed." => exec;
-    "multi" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Queue what follows, until EXEC."
+        "Execute the queued commands, unless a watched key has changed." => exec;
+    "multi" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Start a transaction."
         => multi;
-    "unwatch" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Forget the watched keys."
+    "unwatch" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Stop watching all keys."
         => unwatch;
-    "watch" -2 [noscript loading stale fast allow_busy] (1 -1 1) transactions "Let EXEC do nothing if these keys change."
+    "watch" -2 [noscript loading stale fast allow_busy] (1 -1 1) transactions "Abort the next EXEC if these keys change."
         => watch;
 };
 
-/// Bytes that a queued command takes besides its arguments.
+/// The memory that a queued command uses in addition to its arguments, in bytes.
 const QUEUED_BYTES: usize = size_of::<Queued>();
 
-/// True for a command that is done at once also after MULTI.
+/// Returns `true` if the command is executed immediately even after MULTI, instead of being queued.
 pub(crate) fn is_done_at_once(spec: &Spec) -> bool {
     matches!(
         spec.name,
@@ -69,7 +72,9 @@ fn watch(call: &mut Call<'_>) -> Outcome {
     call.demand_together(first.as_deref().unwrap_or(call.argument(1)), TRANSACTION)?;
     let already: usize = call.session.watches.iter().map(|watch| watch.keys.len()).sum();
     if already + call.arguments.len() > WATCHED_MAX {
-        return Err(format!("ERR a connection watches up to {WATCHED_MAX} keys: UNWATCH some").into());
+        return Err(
+            format!("ERR too many watched keys: the limit is {WATCHED_MAX}; run UNWATCH first").into(),
+        );
     }
     let keys: Vec<Slice<'_>> = call.arguments.iter().skip(1).map(Slice).collect();
     let watch = Arc::new(Watch::new(&keys));
@@ -85,29 +90,32 @@ fn unwatch(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// Whose keys must be together, as the error says it.
+/// The words that name a transaction in a CROSSRANGE error.
 const TRANSACTION: &str = "a transaction";
 
-/// After MULTI: keeps a command for EXEC.
+/// Adds a command to the open transaction and replies QUEUED. Returns an error if the command involves
+/// another range or makes the transaction too large.
 pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     let spec = call.spec;
     if spec.keys.0 == 0 && spec.is_about_data() {
         let name = spec.name.to_uppercase();
         return Err(
-            format!("CROSSRANGE {name} concerns all ranges: it can not be part of a transaction").into(),
+            format!("CROSSRANGE {name} involves all ranges, so it cannot be part of a transaction").into(),
         );
     }
-    let transaction = call.session.transaction.as_ref().expect("there was a MULTI");
+    let transaction = call.session.transaction.as_ref().expect("a transaction is open");
     let key = transaction.key.clone();
     let key = key.or_else(|| spec.keys_of(&call.arguments).next().map(Bytes::copy_from_slice));
     if let Some(key) = &key {
         call.demand_together(key, TRANSACTION)?;
     }
     let queued = Queued::new(handler, call.arguments);
-    let transaction = call.session.transaction.as_mut().expect("there was a MULTI");
+    let transaction = call.session.transaction.as_mut().expect("a transaction is open");
     transaction.bytes += queued.bytes.len() + QUEUED_BYTES;
     if transaction.bytes > PAYLOAD_BYTES_MAX {
-        return Err(format!("ERR the transaction is longer than {PAYLOAD_BYTES_MAX} bytes").into());
+        return Err(
+            format!("ERR the transaction exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes").into(),
+        );
     }
     transaction.key = key;
     transaction.queued.push(queued);
@@ -148,7 +156,8 @@ fn exec(call: &mut Call<'_>) -> Outcome {
             bytes_max,
         })?
     } else {
-        // It would take effect and lose replies.
+        // `Command::Transaction` takes effect even if its answers are too long, and then loses some of them.
+        // If that could happen, read the lengths of the values first.
         let lengths: Vec<Bytes> = plan.parts.iter().flat_map(lengths_of).collect();
         let is_short = lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX;
         let transaction = call.write_part(Command::Transaction {
@@ -169,7 +178,8 @@ fn exec(call: &mut Call<'_>) -> Outcome {
     )))
 }
 
-/// Queries for the lengths of the values that a step replies with, as far as they are there already.
+/// Returns queries for the current lengths of the values that the step `part` would return. The lengths do
+/// not reflect earlier writes of the same transaction.
 fn lengths_of(part: &Part) -> Vec<Bytes> {
     let keys = match part.kind {
         Kind::Write => match Command::decode(&part.payload) {
@@ -199,7 +209,7 @@ fn step_of(part: &Part) -> Step<'_> {
     }
 }
 
-/// What EXEC is going to do.
+/// The requests that EXEC will send as the steps of one command, and the replies to build from their answers.
 #[derive(Default)]
 struct Plan {
     parts: Vec<Part>,
@@ -217,7 +227,8 @@ impl Plan {
                 StepReply::Shaped(&queued.handler.spec, shape)
             }
             Ok(Some(Work::Many(_, mut gather))) if queued.handler.spec.keys.0 == 0 => {
-                // INFO: no other ranges are asked from within a transaction.
+                // The command is INFO. A transaction cannot query other ranges, so fail the request, which
+                // omits the keyspace section.
                 let none = multiraft::Outcome::Refused(multiraft::Refusal::Stopping);
                 gather.take(0, none, &*call.node.service);
                 let protocol = call.session.protocol;
@@ -251,4 +262,4 @@ impl Plan {
     }
 }
 
-const CROSSED: &str = "CROSSRANGE a command of the transaction concerns several ranges: nothing was changed";
+const CROSSED: &str = "CROSSRANGE a command in the transaction involves several ranges: nothing was changed";

@@ -1,9 +1,10 @@
-//! Requests of one connection to one group: which may be under way together, and which go there as one.
+//! Orders the requests of one connection to one Raft group, and joins waiting requests into a single one.
 //!
-//! A request that must not overtake an earlier one waits for its answer. If each did so, a pipeline of writes to one key would take one
-//! round trip for each of them. So what waits is joined: once all that was sent is answered, everything behind it goes to the group as
-//! the steps of one command (`kv::Command::Exec`), which are done in their order and answered each for itself. While a node of the
-//! cluster does not know that command, requests go one by one.
+//! A request that must not overtake an earlier one waits for that request's answer. On its own, this rule
+//! would make a pipeline of writes to one key take one round trip per write. The waiting requests are
+//! therefore joined. Once all requests in flight are answered, the waiting ones are sent as the steps of one
+//! `flotilla_kv::Command::Exec`. The steps are executed in order, and each gets its own answer. If some node
+//! of the cluster does not support that command, the requests are sent individually.
 
 use crate::fanout::part::{Keys, Part};
 use crate::limits::{JOINED_ANSWER_BYTES_MAX, JOINED_BYTES_MAX, JOINED_MAX};
@@ -13,15 +14,15 @@ use flotilla_service::{Kind, Request, Target};
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::VecDeque;
 
-/// What an outstanding request keeps others from.
+/// The properties of an outstanding request that determine which other requests must wait for it.
 #[derive(Clone, Copy)]
 pub(crate) struct Claim {
     pub(crate) group: GroupId,
     pub(crate) kind: Kind,
     pub(crate) keys: Keys,
-    /// Of the payload.
+    /// The size of the request's payload, in bytes.
     pub(crate) bytes: usize,
-    /// Of the answer, at most.
+    /// The maximum size of the answer, in bytes.
     pub(crate) answer_bytes: usize,
 }
 
@@ -41,14 +42,15 @@ impl Claim {
     }
 }
 
-/// A request that waits for earlier ones.
+/// A request that may have to wait for earlier requests to the same group.
 pub(crate) struct Waiting {
     pub(crate) number: u64,
     pub(crate) claim: Claim,
     pub(crate) request: Request,
-    /// Of the payload, or by which it may let the state grow.
+    /// The size of the payload or the number of bytes that the request can add to the state, whichever is
+    /// larger.
     pub(crate) weight: usize,
-    /// It may go with others: it is all that its command asks for.
+    /// Whether the request may be joined with others. It must be the only request of its command.
     pub(crate) joins: bool,
 }
 
@@ -62,34 +64,35 @@ impl Waiting {
     }
 }
 
-/// What may go now.
+/// The waiting requests that can be sent.
 pub(crate) enum Ready {
-    /// Each for itself.
+    /// Requests to send individually.
     Single(Vec<Waiting>),
-    /// As one command.
+    /// Requests to send as one joined command.
     Joined(Vec<Waiting>),
 }
 
-/// A read without an answer that may be passed on.
+/// An outstanding read, which has no usable answer yet.
 struct Read {
     number: u64,
     keys: Keys,
     request: Request,
     answer_bytes: usize,
-    /// It was answered before an earlier read of its key, which may see more: it is asked again after that one.
+    /// Whether the read was answered before an earlier read of the same key. The earlier read could return a
+    /// newer value, so this read is repeated after it.
     is_early: bool,
 }
 
-/// See the module.
+/// The outstanding and the waiting requests of one connection to one group.
 #[derive(Default)]
 pub(crate) struct GroupOrder {
-    /// Outstanding reads, in their order.
+    /// The outstanding reads, in the order of their commands.
     reads: VecDeque<Read>,
-    /// So many of them were answered early.
+    /// The number of entries in `reads` that have `is_early` set.
     early: usize,
-    /// Outstanding writes to one key each.
+    /// The key hashes of the outstanding single-key writes.
     writes: Vec<u64>,
-    /// A write to several keys is outstanding.
+    /// Whether a write to several keys is outstanding.
     several: bool,
     waiting: VecDeque<Waiting>,
 }
@@ -105,7 +108,7 @@ impl GroupOrder {
         }
     }
 
-    /// Nothing is outstanding.
+    /// Returns `true` if no request is outstanding.
     pub(crate) fn is_idle(&self) -> bool {
         self.reads.is_empty() && self.writes.is_empty() && !self.several
     }
@@ -124,16 +127,16 @@ impl GroupOrder {
         }
     }
 
-    /// A request is answered.
+    /// Removes an answered request from the outstanding ones.
     pub(crate) fn leave(&mut self, number: u64, claim: &Claim) {
         match (claim.kind, claim.keys) {
             (Kind::Read, _) => {
-                let at = self.position(number).expect("it has entered");
+                let at = self.position(number).expect("the read is outstanding");
                 self.reads.remove(at);
             }
             (Kind::Write, Keys::One(key)) => {
                 let at = self.writes.iter().position(|other| *other == key);
-                self.writes.swap_remove(at.expect("it has entered"));
+                self.writes.swap_remove(at.expect("the write is outstanding"));
             }
             (Kind::Write, Keys::Several | Keys::Flushed) => self.several = false,
         }
@@ -143,7 +146,7 @@ impl GroupOrder {
         self.reads.iter().position(|read| read.number == number)
     }
 
-    /// An earlier read is outstanding that may concern the same key.
+    /// Returns `true` if an earlier read that may involve the same key as `reads[at]` is still outstanding.
     fn is_behind(&self, at: usize) -> bool {
         let keys = self.reads[at].keys;
         let overlaps = |other: Keys| other == keys || keys == Keys::Several || other == Keys::Several;
@@ -151,17 +154,21 @@ impl GroupOrder {
         self.reads.range(..at).any(is_before)
     }
 
-    /// An answer to this read has come: may it be passed on? Where an earlier read of the same key is outstanding, as when that was
-    /// sent again to a new leader, it may not: the client would see the key go back in time.
+    /// Returns `true` if the answer that has arrived for read `number` may be passed to the client.
+    ///
+    /// The answer is unusable while an earlier read of the same key is outstanding, for example because that
+    /// read was resent to a new leader. Otherwise the client could see a newer value followed by an older
+    /// one. In that case, the read is marked to be repeated.
     pub(crate) fn is_in_turn(&mut self, number: u64) -> bool {
-        let at = self.position(number).expect("it has entered");
+        let at = self.position(number).expect("the read is outstanding");
         let is_early = self.is_behind(at);
         self.reads[at].is_early = is_early;
         self.early += usize::from(is_early);
         !is_early
     }
 
-    /// Reads that were answered early, and may be asked again now: their numbers, and the bytes of their answers.
+    /// Returns the reads that were answered too early and can be resent. Each entry holds the request number,
+    /// the request, and the maximum size of its answer.
     pub(crate) fn again(&mut self) -> Vec<(u64, Request, usize)> {
         if self.early == 0 {
             return Vec::new();
@@ -177,7 +184,7 @@ impl GroupOrder {
         due.into_iter().map(ask).collect()
     }
 
-    /// A read has a next step, which takes its place.
+    /// Replaces an outstanding read with its next step, which keeps the read's position in the order.
     pub(crate) fn replace(&mut self, number: u64, request: &Request, answer_bytes: usize) {
         if let Some(at) = self.position(number) {
             self.reads[at].request = request.clone();
@@ -185,7 +192,7 @@ impl GroupOrder {
         }
     }
 
-    /// Takes the next request. It is given back if it may go now.
+    /// Adds a request. Returns the request if it can be sent immediately, and queues it otherwise.
     pub(crate) fn take(&mut self, next: Waiting) -> Option<Waiting> {
         if self.waiting.is_empty() && self.admits(&next.claim) {
             self.enter(&next);
@@ -195,7 +202,8 @@ impl GroupOrder {
         None
     }
 
-    /// Requests of a joined one that was not carried out go again, each for itself, before all others.
+    /// Puts the members of a joined request that was not executed at the front of the queue, to be sent
+    /// individually.
     pub(crate) fn put_back(&mut self, members: Vec<Waiting>) {
         for member in members.into_iter().rev() {
             self.waiting.push_front(Waiting {
@@ -205,7 +213,8 @@ impl GroupOrder {
         }
     }
 
-    /// What may go after an answer. Answers have `usual` bytes; `may_join` says whether all nodes know joined requests.
+    /// Returns the waiting requests that can be sent after an answer has arrived. `usual` is the expected
+    /// size of one answer in bytes. `may_join` returns whether all nodes support joined requests.
     pub(crate) fn next(&mut self, usual: usize, may_join: impl FnOnce() -> bool) -> Ready {
         let joined = self.joinable(JOINED_ANSWER_BYTES_MAX / (usual + ANSWER_FRAME_BYTES));
         if joined > 1 && may_join() {
@@ -226,7 +235,8 @@ impl GroupOrder {
         Ready::Single(ready)
     }
 
-    /// How many of those in front may go as one. Reads alone go side by side: they need no place in the log.
+    /// Returns how many requests at the front of the queue can be joined. Returns 0 if they are all reads,
+    /// because reads can be sent concurrently and need no log entry.
     fn joinable(&self, count_max: usize) -> usize {
         let (mut count, mut bytes, mut writes) = (0, 0, false);
         for next in self.waiting.iter().take(JOINED_MAX.min(count_max)) {
@@ -241,13 +251,14 @@ impl GroupOrder {
     }
 }
 
-/// Around each answer.
+/// The overhead of each answer within the answer to a joined request, in bytes.
 const ANSWER_FRAME_BYTES: usize = 8;
 
-/// Several requests that go as one.
+/// Several requests that are sent as one command.
 pub(crate) struct Joined {
     members: Vec<Waiting>,
-    /// Its place in the order, where it keeps all others back.
+    /// The claim of the joined request. It counts as a write to several keys, so all other requests to the
+    /// group wait for it.
     pub(crate) claim: Claim,
 }
 
@@ -258,14 +269,14 @@ impl Joined {
             group: members[0].claim.group,
             kind: Kind::Write,
             keys: Keys::Several,
-            bytes: 0, // its members' count
+            bytes: 0, // The members' bytes are already counted.
             answer_bytes: JOINED_ANSWER_BYTES_MAX.min(answers),
         };
         Joined { members, claim }
     }
 
-    /// It goes to the group whatever that holds by now: if one of the keys is not there any more nothing is done, and each request finds
-    /// its own way.
+    /// Returns the joined request. It is addressed to the group instead of a key. If one of the keys has
+    /// moved to another group, the whole request has no effect, and its members are then routed individually.
     pub(crate) fn request(&self) -> Request {
         let command = Command::Exec {
             watched: Vec::new(),
@@ -280,7 +291,8 @@ impl Joined {
         }
     }
 
-    /// The outcomes of its members, and those that go again, each for itself: nothing was done for them.
+    /// Splits the `outcome` of the joined request. Returns the members that have an outcome, and the members
+    /// that had no effect and must be resent individually.
     pub(crate) fn part(self, outcome: Outcome) -> (Vec<(Waiting, Outcome)>, Vec<Waiting>) {
         let count = self.members.len();
         let outcomes = match outcome {
@@ -289,7 +301,8 @@ impl Joined {
                 Some(parts) => parts.into_iter().map(Outcome::Answered).collect(),
                 None => vec![Outcome::Unknown; count],
             },
-            // Reads, and what makes room, are taken though others are not.
+            // Resend the members individually, because reads and writes that free space may still be
+            // accepted.
             Outcome::Refused(Refusal::NoSpace | Refusal::NoSuchGroup | Refusal::TooLarge) => {
                 return (Vec::new(), self.members);
             }
@@ -298,7 +311,8 @@ impl Joined {
         if outcomes[0] != Outcome::Unknown {
             return (self.members.into_iter().zip(outcomes).collect(), Vec::new());
         }
-        // Reads behind the last write may be repeated. Earlier ones could see what came after them.
+        // Reads after the last write can be repeated. Earlier reads cannot, because they could see writes
+        // that follow them in the pipeline.
         let is_read = |member: &Waiting| member.claim.kind == Kind::Read;
         let last_write = self.members.iter().rposition(|member| !is_read(member));
         let mut members = self.members;

@@ -1,17 +1,32 @@
-//! Commands of one connection under way: which requests may be sent, and replies in the order of the commands.
+//! Tracks the commands that one connection has in flight. Decides when each request may be sent, and writes
+//! the replies in the order of the commands.
 //!
-//! **Order.** Reads and writes of one connection to one group never overtake each other: a read is held back while an earlier
-//! write is outstanding, and the reverse. Writes to the same key, and writes to several keys, do not overtake other writes
-//! either: the service may resend one of them after another was taken. Everything else flows freely, so that a pipeline of reads,
-//! or of writes to different keys, is sent at once; groups do not wait for each other. A read that was answered before an earlier
-//! one of its key is asked again, so that no key goes back in time. What is held back goes on together (`group_order`), so a pipeline is
-//! as fast as the log, whatever it names. Which group a key belongs to is asked once, when its command is taken. If keys have
-//! moved to other groups since, the next command waits until all earlier ones are answered. Otherwise two commands on one key
-//! could overtake each other.
+//! # Order
 //!
-//! **Room.** Replies that the client has not read yet take memory, and so will answers that are under way. A read waits until
-//! there is room for the longest answer that it may get, the earliest command first. If nothing is under way and the next reply
-//! is still missing, the first one goes anyway, or the connection would stand still.
+//! The requests of one connection to one group follow these rules:
+//!
+//! * A read waits while an earlier write is outstanding, and a write waits while an earlier read is
+//!   outstanding.
+//! * A write waits for earlier writes to the same key, and a write to several keys is ordered against all
+//!   other writes. This is necessary because the service may resend a write after a later one has been
+//!   accepted.
+//! * A read that is answered before an earlier read of the same key is repeated, so that the client never
+//!   sees an older value after a newer one.
+//!
+//! All other requests are sent immediately, such as a pipeline of reads or of writes to different keys.
+//! Requests to different groups do not wait for each other. Requests that had to wait are joined into one log
+//! entry (see `group_order`), so the throughput of a pipeline is limited by the log, whichever keys it uses.
+//!
+//! The group of a key is looked up once, when its command starts. If keys have moved between groups since the
+//! outstanding commands started, the next command waits until all of them are answered. Otherwise two
+//! commands on one key could overtake each other.
+//!
+//! # Memory
+//!
+//! Replies use memory until the client reads them, and requests in flight will need memory for their answers.
+//! A read therefore waits until there is space for its largest possible answer, and earlier commands go
+//! first. If no request is in flight and the next reply is still incomplete, the first waiting request is
+//! sent anyway, because the connection would otherwise deadlock.
 
 use super::group_order::{Claim, GroupOrder, Joined, Ready, Waiting};
 use crate::commands::call::Work;
@@ -32,55 +47,58 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a command is replied to.
+/// The settings that determine how the reply to a command is written.
 #[derive(Clone, Copy)]
 pub(crate) struct ReplyFormat {
-    /// The command.
+    /// The command that is being replied to.
     pub(crate) spec: &'static Spec,
-    /// In this version of the protocol.
+    /// The protocol version of the reply.
     pub(crate) protocol: Protocol,
-    /// Not at all (CLIENT REPLY).
+    /// Whether CLIENT REPLY suppresses the reply.
     pub(crate) silent: bool,
 }
 
-/// See the module.
+/// The commands of one connection whose replies have not been written yet. Each command occupies one slot.
 pub(crate) struct Pipeline {
     service: Arc<dyn Service>,
     client: Arc<dyn Caller>,
     sink: Arc<dyn AnswerSink>,
     timeout: Duration,
     slots: VecDeque<Slot>,
-    /// Number of the first slot.
+    /// The sequence number of the command in the first slot.
     first: u64,
     orders: BTreeMap<GroupId, GroupOrder>,
-    /// Requests that went as one, by the number of the first.
+    /// The joined requests in flight, keyed by the request number of their first member.
     joined: BTreeMap<u64, Joined>,
-    /// The service's, when the outstanding commands were taken. None: it changed while one was.
+    /// The value of `Service::layout` when the outstanding commands started. `None` if the layout changed
+    /// while a command was being routed.
     layout: Option<u64>,
-    /// Commands taken under another layout than the outstanding ones.
+    /// The commands that wait because they were routed with a different range layout than the outstanding
+    /// commands.
     held: VecDeque<Held>,
-    /// Payload bytes not answered yet.
+    /// The total payload size of the unanswered requests, in bytes.
     bytes: usize,
-    /// Requests that wait for room, by number.
+    /// The requests that wait for memory for their answers, keyed by request number. Each has the maximum
+    /// size of its answer.
     waiting: BTreeMap<u64, (Request, usize)>,
-    /// Requests that the service has.
+    /// The number of requests that were submitted to the service and are not answered yet.
     under_way: usize,
-    /// Bytes that their answers may have.
+    /// The maximum total size of the answers to the requests in flight, in bytes.
     expected: usize,
-    /// Of the longest answer lately.
+    /// The size of the largest recent answer, in bytes. It decays by a sixteenth with each answer.
     usual: usize,
-    /// Bytes of answers that wait for their turn.
+    /// The memory used by the slots and the answers that they hold, in bytes.
     kept: usize,
-    /// Bytes of replies that wait for the client.
+    /// The size of the replies in the output buffer that have not been sent to the client, in bytes.
     unsent: usize,
-    /// Slots that still wait for answers.
+    /// The number of slots that still wait for answers.
     incomplete: usize,
     share: Share,
 }
 
 /// A command whose requests wait until all earlier commands are answered.
 struct Held {
-    /// Number of its first request.
+    /// The number of the command's first request.
     number: u64,
     parts: Vec<Part>,
     layout: Option<u64>,
@@ -156,7 +174,7 @@ impl Pipeline {
         self.slots.is_empty()
     }
 
-    /// True while no more commands should be taken.
+    /// Returns `true` if the connection should not start more commands.
     pub(crate) fn is_full(&self) -> bool {
         self.incomplete >= PIPELINE_COMMANDS_MAX
             || self.bytes >= PIPELINE_BYTES_MAX
@@ -164,24 +182,27 @@ impl Pipeline {
             || !self.has_room(1)
     }
 
-    /// Bytes of commands that may be kept while no more are taken.
+    /// Returns how many bytes of commands the connection may buffer while it cannot start them.
     pub(crate) fn input_max(&self) -> usize {
         self.share.input_max()
     }
 
-    /// So many bytes of replies wait for the client.
+    /// Records how many bytes of replies are in the output buffer.
     pub(crate) fn note_unsent(&mut self, bytes: usize) {
         self.unsent = bytes;
     }
 
-    /// Tells the node what the connection holds, with so many bytes of commands. What is under way counts as what came lately: few
-    /// values are as long as they may be, and others would wait for nothing.
+    /// Updates the node's memory accounting for this connection, which has buffered `input` bytes of
+    /// commands.
+    ///
+    /// Requests in flight are counted at the size of recent answers. Few answers reach their maximum size, so
+    /// counting the maximum would make other connections wait needlessly.
     pub(crate) fn settle(&mut self, input: usize) {
         let coming = self.expected.min(self.under_way * self.usual);
         self.share.set(self.kept + self.unsent + coming, input);
     }
 
-    /// Bytes of replies, with those to come.
+    /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
     pub(crate) fn replies(&self) -> usize {
         self.kept + self.expected + self.unsent
     }
@@ -190,7 +211,7 @@ impl Pipeline {
         self.replies() + bytes <= self.share.replies_max()
     }
 
-    /// Takes a reply that is written already.
+    /// Queues a reply that is already encoded.
     pub(crate) fn reply(&mut self, format: ReplyFormat, reply: Bytes) {
         let state = State::Ready(reply);
         self.add(Slot { format, state });
@@ -202,8 +223,8 @@ impl Pipeline {
         self.slots.push_back(slot);
     }
 
-    /// Takes the next command's work and sends what may be sent. `layout` is the service's from before the command was
-    /// looked at.
+    /// Queues the requests of the next command, and sends those that need not wait. `layout` is the value of
+    /// `Service::layout` from before the command was routed.
     pub(crate) fn push(&mut self, format: ReplyFormat, work: Work, layout: u64) {
         let number = (self.first + self.slots.len() as u64) << PARTS_BITS;
         let (state, parts) = match work {
@@ -233,7 +254,8 @@ impl Pipeline {
         }
     }
 
-    /// Whether a command taken under this layout may go out beside the outstanding ones.
+    /// Returns `true` if a command that was routed with `layout` may be sent while the earlier commands are
+    /// outstanding.
     fn may_send(&self, layout: Option<u64>) -> bool {
         self.orders.is_empty() || (layout.is_some() && layout == self.layout)
     }
@@ -252,7 +274,7 @@ impl Pipeline {
         }
     }
 
-    /// An answer has come.
+    /// Handles the outcome of request `number`, and sends the requests that were waiting for it.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
         self.under_way -= 1;
         match self.joined.remove(&number) {
@@ -270,13 +292,17 @@ impl Pipeline {
         self.submit_waiting();
     }
 
-    /// Whether an answer is passed on, or its request goes again (`GroupOrder::is_in_turn`).
+    /// Returns `true` if the outcome can be used, and `false` if the request is a read that must be repeated.
+    /// See `GroupOrder::is_in_turn`.
     fn is_in_turn(&mut self, number: u64, outcome: &Outcome) -> bool {
         let claim = self.slots[self.position(number)].claim(number);
         if claim.kind == Kind::Write || !matches!(outcome, Outcome::Answered(_)) {
             return true;
         }
-        let order = self.orders.get_mut(&claim.group).expect("it has a place there");
+        let order = self
+            .orders
+            .get_mut(&claim.group)
+            .expect("a group with outstanding requests has an entry");
         let is_in_turn = order.is_in_turn(number);
         if !is_in_turn {
             self.expected -= claim.answer_bytes;
@@ -284,7 +310,7 @@ impl Pipeline {
         is_in_turn
     }
 
-    /// Requests that went as one are answered, or go again.
+    /// Handles the outcome of a joined request. Each member either gets its own outcome or is queued again.
     fn on_joined(&mut self, number: u64, joined: Joined, outcome: Outcome) {
         let claim = joined.claim;
         self.expected -= claim.answer_bytes;
@@ -293,20 +319,24 @@ impl Pipeline {
             self.bytes -= member.claim.bytes;
             self.fill(member.number, outcome);
         }
-        let order = self.orders.get_mut(&claim.group).expect("it has a place there");
+        let order = self
+            .orders
+            .get_mut(&claim.group)
+            .expect("a group with outstanding requests has an entry");
         order.put_back(again);
         self.finished(number, &claim);
     }
 
-    /// The place of the slot that a request belongs to.
+    /// Returns the index of the slot that request `number` belongs to.
     fn position(&self, number: u64) -> usize {
         let at = (number >> PARTS_BITS)
             .checked_sub(self.first)
-            .expect("answered slots are kept until all parts are");
+            .expect("a slot is kept until all its parts are answered");
         usize::try_from(at).expect("slots are few")
     }
 
-    /// Puts an answer into its slot: to what request, and what follows it.
+    /// Stores an outcome in its slot. Returns the claim of the answered request, and the part's next step if
+    /// it has one.
     fn fill(&mut self, number: u64, outcome: Outcome) -> (Claim, Option<Part>) {
         let at = self.position(number);
         let slot = &mut self.slots[at];
@@ -322,14 +352,18 @@ impl Pipeline {
         filled
     }
 
-    /// A part's next step. It takes the place of the one before, if it is of the same kind.
+    /// Sends the next step of a part. If the step has the same group, kind and keys as the previous one, it
+    /// keeps that step's position in the order.
     fn go_on_with(&mut self, number: u64, claim: &Claim, next: Part) {
         let following = Claim::of(&next);
         self.bytes += following.bytes;
         if (following.group, following.kind, following.keys) == (claim.group, claim.kind, claim.keys) {
             self.bytes -= claim.bytes;
             let request = self.request(next);
-            let order = self.orders.get_mut(&claim.group).expect("it has a place there");
+            let order = self
+                .orders
+                .get_mut(&claim.group)
+                .expect("a group with outstanding requests has an entry");
             order.replace(number, &request, following.answer_bytes);
             self.submit(number, request, following.answer_bytes);
         } else {
@@ -339,7 +373,7 @@ impl Pipeline {
         }
     }
 
-    /// Writes the replies that are due, in order, until the buffer is full enough.
+    /// Writes the completed replies to `out` in order, until `out` reaches `OUTPUT_BYTES_SOFT`.
     pub(crate) fn drain(&mut self, out: &mut BytesMut) {
         while out.len() < OUTPUT_BYTES_SOFT && self.slots.front().is_some_and(Slot::is_complete) {
             let slot = self.slots.pop_front().expect("there is a front");
@@ -360,7 +394,7 @@ impl Pipeline {
         }
     }
 
-    /// Sends a request now, or when the requests to its group that it must not overtake are answered.
+    /// Sends a request, or queues it until the earlier requests that it must not overtake are answered.
     fn send(&mut self, number: u64, part: Part) {
         let claim = Claim::of(&part);
         let grows = match part.kind {
@@ -372,7 +406,8 @@ impl Pipeline {
             number,
             claim,
             request: self.request(part),
-            // Where no range is known yet, each finds its own way later.
+            // The meta group's ID means that the key's range is not known yet. Such requests are routed
+            // individually later.
             joins: self.is_whole(number) && claim.group != GroupId::META,
         };
         let order = self.orders.entry(claim.group).or_default();
@@ -381,12 +416,12 @@ impl Pipeline {
         }
     }
 
-    /// The request is all that its command asks for.
+    /// Returns `true` if request `number` is the only request of its command.
     fn is_whole(&self, number: u64) -> bool {
         matches!(self.slots[self.position(number)].state, State::One(..))
     }
 
-    /// Hands a request over, or lets it wait for room.
+    /// Submits a request to the service, or queues it until there is memory for its answer.
     fn submit(&mut self, number: u64, request: Request, answer_bytes: usize) {
         let goes_now = self.waiting.is_empty() && self.has_room(answer_bytes);
         if answer_bytes > 0 && !goes_now {
@@ -410,7 +445,8 @@ impl Pipeline {
         self.service.submit_for(source, request, ticket);
     }
 
-    /// Hands over what there is room for now. What the next reply needs goes in any case, or nothing would ever move.
+    /// Submits the waiting requests whose answers fit into memory. If nothing is in flight and the next reply
+    /// is incomplete, submits a request regardless, to prevent a deadlock.
     fn submit_waiting(&mut self) {
         while let Some((_, (_, answer_bytes))) = self.waiting.first_key_value() {
             let is_stuck = self.under_way == 0 && !self.slots.front().is_some_and(Slot::is_complete);
@@ -423,13 +459,14 @@ impl Pipeline {
         }
     }
 
-    /// A request was answered: others may go.
+    /// Completes an answered request, and sends the requests and held commands that were waiting for it.
     fn finished(&mut self, number: u64, claim: &Claim) {
         self.leave(number, claim);
         self.send_held();
     }
 
-    /// A request was answered: others to its group go now.
+    /// Removes an answered request from the order of its group, and sends that group's requests that can
+    /// proceed.
     fn leave(&mut self, number: u64, claim: &Claim) {
         self.bytes -= claim.bytes;
         let order = self
@@ -463,16 +500,16 @@ impl Pipeline {
     }
 }
 
-/// Which part of its command a request is.
+/// Returns the index of request `number` among the parts of its command.
 fn part_of(number: u64) -> usize {
     usize::try_from(number).expect("64 bits") & (PARTS_MAX - 1)
 }
 
-/// What a slot takes besides its answers.
+/// The memory that a slot uses in addition to its answers, in bytes.
 const SLOT_BYTES: usize = size_of::<Slot>();
 
 impl Slot {
-    /// Bytes that it holds.
+    /// Returns the memory that the slot and its answers use, in bytes.
     fn kept(&self) -> usize {
         SLOT_BYTES
             + match &self.state {
@@ -482,7 +519,7 @@ impl Slot {
             }
     }
 
-    /// What an outstanding request keeps others from.
+    /// Returns the claim of the outstanding request `number`.
     fn claim(&self, number: u64) -> Claim {
         match &self.state {
             State::One(claim, _) => *claim,
@@ -491,7 +528,8 @@ impl Slot {
         }
     }
 
-    /// Takes an answer: to what request, and what follows it.
+    /// Stores the outcome of request `number`. Returns that request's claim, and the part's next step if it
+    /// has one.
     fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> (Claim, Option<Part>) {
         if let State::Many(many) = &mut self.state {
             return many.on_answer(number, outcome, service);

@@ -1,5 +1,8 @@
-//! One client's conversation, without its socket: bytes in, requests and replies out, in order.
-//! The socket, and waiting, are in `connection.rs`; what commands mean is in `*_commands.rs`.
+//! The protocol logic of one Redis connection, without I/O.
+//!
+//! A `Session` parses commands from its input buffer, executes them, and writes their replies to its output
+//! buffer in order. `connection.rs` handles the socket and the timeouts, and the `commands` module implements
+//! the commands.
 
 use super::pipeline::{Pipeline, ReplyFormat};
 use crate::commands::call::{
@@ -19,21 +22,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// See the module.
+/// The state of one Redis connection, without its socket.
 pub(crate) struct Session {
     node: Arc<Node>,
     state: SessionState,
     decoder: Decoder,
     pipeline: Pipeline,
-    /// Bytes received and not yet understood.
+    /// The bytes that were received and belong to commands that have not been executed yet.
     pub(crate) input: BytesMut,
-    /// No more input comes. What came is still carried out: clients may end their side at once and read on.
+    /// Whether the client has closed its side of the connection. The commands already received are still
+    /// executed, because a client may close its side and continue to read.
     has_ended: bool,
-    /// Replies not yet sent.
+    /// The encoded replies that have not been written to the socket yet.
     pub(crate) out: BytesMut,
-    /// That buffer has grown.
+    /// Whether `out` has grown beyond `OUTPUT_BYTES_SOFT`, and should be freed once it is empty.
     is_large: bool,
-    /// Where a reply is written that must wait for its turn.
+    /// The buffer for encoding a reply that must wait for the replies to earlier commands.
     scratch: BytesMut,
 }
 
@@ -69,64 +73,67 @@ impl Session {
         }
     }
 
-    /// True if more input is taken, if only to be kept: a client may write all of a pipeline before it reads.
+    /// Returns `true` if the connection should read from its socket, even if it can only buffer the commands.
+    /// Buffering is needed because a client may write a whole pipeline before it reads.
     pub(crate) fn takes_input(&self) -> bool {
         let is_kept = self.state.authenticated && self.input.len() < self.pipeline.input_max();
         !self.has_ended && (self.wants_input() || (is_kept && !self.state.closing))
     }
 
-    /// True if the client writes more than is taken. It may never read before it has written all.
+    /// Returns `true` if the connection has stopped reading although the client may send more. A client that
+    /// reads only after writing its whole pipeline then cannot make progress.
     pub(crate) fn is_stalled(&self) -> bool {
         !self.state.closing && !self.has_ended && !self.takes_input()
     }
 
-    /// Bytes of replies that it holds, or may get for what is under way.
+    /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
     #[cfg(test)]
     pub(crate) fn held(&self) -> usize {
         self.pipeline.replies()
     }
 
-    /// Whose it is.
+    /// Returns the client's address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.state.client.address
     }
 
-    /// True if more input is of use now.
+    /// Returns `true` if the session can start another command.
     pub(crate) fn wants_input(&self) -> bool {
         !self.state.closing && !self.is_full() && !self.state.is_looking()
     }
 
-    /// True if every reply has been sent and no more commands will come.
+    /// Returns `true` if all replies have been sent and no more commands will be executed.
     pub(crate) fn is_finished(&self) -> bool {
         self.state.closing && self.pipeline.is_empty() && self.out.is_empty()
     }
 
-    /// It has given the password, or had before a RESET.
+    /// Returns `true` if the client is authenticated, or was authenticated before a RESET.
     pub(crate) fn is_authenticated(&self) -> bool {
         self.state.authenticated || self.state.was_authenticated
     }
 
-    /// The client sends nothing more.
+    /// Records that the client has closed its side of the connection.
     pub(crate) fn end(&mut self) {
         self.has_ended = true;
     }
 
-    /// Takes no more commands.
+    /// Stops executing commands. Pending replies are still sent.
     pub(crate) fn close(&mut self) {
         self.state.closing = true;
     }
 
-    /// Bytes worth reserving before the next read.
+    /// Returns how many bytes to reserve in the input buffer for the rest of the current argument.
     pub(crate) fn wanted(&self) -> usize {
         self.decoder.wanted(self.input.len())
     }
 
-    /// An answer to one of its requests.
+    /// Passes the outcome of request `number` to the pipeline.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
         self.pipeline.on_answer(number, outcome);
     }
 
-    /// Does what can be done with what has arrived: takes commands, sends requests, writes replies.
+    /// Executes as many buffered commands as possible, sends their requests, and writes the completed replies
+    /// to `out`.
     pub(crate) fn advance(&mut self) {
         self.pipeline.drain(&mut self.out);
         let mut input = std::mem::take(&mut self.input);
@@ -151,7 +158,8 @@ impl Session {
         self.pipeline.settle(self.input.len());
     }
 
-    /// All replies so far were sent: what a large one took is not kept.
+    /// Frees the output buffer if a large reply made it grow. Call this when the buffer has been sent
+    /// completely.
     pub(crate) fn sent(&mut self) {
         if std::mem::take(&mut self.is_large) {
             self.out = BytesMut::new();
@@ -184,7 +192,7 @@ impl Session {
         self.pipeline.reply(format, self.scratch.split().freeze());
     }
 
-    /// Runs the command that the decoder has completed.
+    /// Executes the command that the decoder has just parsed.
     fn execute(&mut self, input: &BytesMut) {
         let arguments = self.decoder.arguments(input);
         if arguments.len() == 0 {
@@ -242,7 +250,7 @@ impl Session {
     }
 }
 
-/// Stands for every name that is not in the table.
+/// The handler for every command name that is not in the table.
 static UNKNOWN_COMMAND: Handler = Handler {
     spec: Spec {
         name: "",
@@ -256,8 +264,10 @@ static UNKNOWN_COMMAND: Handler = Handler {
     run: unknown_command,
 };
 
-/// What an HTTP request looks like here. A web page can make a browser send one to a loopback port, with commands in
-/// its body: nothing after it is executed (as in Redis).
+/// Returns `true` if the command `name` shows that the input is an HTTP request.
+///
+/// A web page can make a browser send an HTTP request with Redis commands in its body to a loopback port.
+/// Like Redis, the gateway therefore executes nothing that follows.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
@@ -286,7 +296,8 @@ fn unknown_command(call: &mut Call<'_>) -> call::Outcome {
     Err(Refused(error.concat().into()))
 }
 
-/// What holds for every command: arity, authentication, lengths of keys and values.
+/// Performs the checks that apply to every command: arity, authentication, the selected database, and the
+/// lengths of keys and values.
 fn check(call: &Call<'_>) -> Result<(), Refused> {
     let (spec, count) = (call.spec, call.arguments.len());
     if !spec.takes(count) {
@@ -302,7 +313,7 @@ fn check(call: &Call<'_>) -> Result<(), Refused> {
     check_length("argument", longest, call.node.options.value_bytes_max)
 }
 
-/// One of its keys stands for a command that is drawn.
+/// Records one of the command's keys in the hot-key statistics, if the sampler selects this command.
 fn sample(call: &Call<'_>) {
     let (top, keys) = (&call.node.options.top, || call.spec.keys_of(&call.arguments));
     if let Some(key) = top
@@ -317,7 +328,7 @@ fn sample(call: &Call<'_>) {
     }
 }
 
-/// The buffer for the next read: a large one that is empty is not kept.
+/// Returns the input buffer for the next read. A large buffer is replaced with a new one once it is empty.
 fn keep_or_give_back(input: BytesMut) -> BytesMut {
     if input.is_empty() && input.capacity() > KEPT_BUFFER_BYTES {
         BytesMut::new()

@@ -1,5 +1,6 @@
-//! How many keys there are: DBSIZE, and the last section of INFO. All ranges are asked; when one does not answer, INFO leaves that
-//! section out.
+//! Counts the keys in all ranges, for DBSIZE and for the keyspace section of INFO.
+//!
+//! If a range does not answer, INFO omits that section.
 
 use super::part::{Next, Part, count_part, read_part, weigh_part};
 use crate::limits::EXPIRING_STEPS_MAX;
@@ -8,11 +9,11 @@ use flotilla_kv::{Answer, Expiring, Failure, Query, Slice};
 use flotilla_service::RangeRoute;
 use std::fmt::Write;
 
-/// The number of all keys, while the ranges count them.
+/// The state of a count of the keys in all ranges.
 pub(crate) struct Count {
-    /// Where each part is counting.
+    /// The range that each part counts.
     ranges: Vec<RangeRoute>,
-    /// Counted so far.
+    /// The number of keys counted so far.
     keys: u64,
 }
 
@@ -38,10 +39,11 @@ impl Count {
         Next::Done
     }
 
-    /// What to ask for after such a refusal.
+    /// Returns the request to send instead after `part` failed with `failure`, or `None` if there is no
+    /// fallback.
     pub(crate) fn instead(&self, part: usize, failure: Failure) -> Option<Part> {
         let range = &self.ranges[part];
-        // There was a split, and its keys are not counted yet.
+        // After a split, the range does not know its number of keys yet, so count them page by page.
         (failure == Failure::AnswerTooLong).then(|| weigh_part(range, &range.start))
     }
 
@@ -50,18 +52,19 @@ impl Count {
     }
 }
 
-/// An INFO while the ranges count their keys. The first parts ask how many there are, as many more which of them have a deadline.
+/// The state of an INFO command that includes the keyspace section. The first half of the parts counts the
+/// keys of each range, and the second half counts the keys that have an expiry time.
 pub(crate) struct Info {
     text: String,
     ranges: Vec<RangeRoute>,
     count: Count,
     expiring: u64,
-    /// Milliseconds that those have left.
+    /// The sum of the remaining times to live of the counted keys, in milliseconds.
     left: u64,
     steps: Vec<u32>,
-    /// Not so on older nodes.
+    /// Whether all ranges could count their expiring keys. Older nodes do not support that query.
     tells_expiring: bool,
-    /// A range did not answer.
+    /// Whether some range failed to answer.
     is_incomplete: bool,
 }
 
@@ -103,12 +106,13 @@ impl Info {
         }
     }
 
-    /// What to ask for after such a refusal.
+    /// Returns the request to send instead after `part` failed with `failure`, or `None` if there is no
+    /// fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
         let Some(range) = part.checked_sub(self.ranges.len()) else {
             return self.count.instead(part, failure);
         };
-        // Any answer will do.
+        // The range cannot count expiring keys. Complete the part with a cheap query whose answer is ignored.
         self.tells_expiring = false;
         let key = &self.ranges[range].start;
         Some(read_part(

@@ -1,8 +1,11 @@
-//! Where scans stand. A cursor has 53 bits, since some clients read it as a double. That is too short for a key: it holds the
-//! number of the range and a hash of the key that is looked at next.
+//! Implements SCAN and its cursors.
 //!
-//! The node that gave the cursor most likely still knows the key. Any other node looks for the hash in that range, first where
-//! scans were lately. If the key is gone, the scan goes on at the range's start. So a scan may see a key twice, but misses none.
+//! A cursor has 53 bits, because some clients parse it as a double. That is too short for a key, so the
+//! cursor holds a hash of the range's group ID, a salt, and a hash of the next key to examine.
+//!
+//! The node that issued a cursor usually still has its key in a cache. Any other node searches the range for
+//! a key with that hash, starting near the positions of recent scans. If the key has been deleted, the scan
+//! restarts at the beginning of the range. A scan may therefore return a key twice, but it does not miss any.
 
 use super::part::{Next, Part, range_of, scan_part};
 use crate::limits::{CURSOR_BYTES_MAX, CURSORS_MAX, TRAILS_LOOKED_AT_MAX, TRAILS_MAX};
@@ -17,19 +20,20 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Of a hash of the group's id: nodes get ids in blocks, so their lower bits would soon come again.
+/// The number of cursor bits that hold a hash of the group ID. IDs are allocated in blocks, so their own low
+/// bits would often collide.
 const GROUP_BITS: u32 = 16;
 const SALT_BITS: u32 = 2;
 const HASH_BITS: u32 = 35;
-/// Doubles tell all smaller integers apart.
+/// The size of a cursor in bits. A double represents all integers of this size exactly.
 const CURSOR_BITS: u32 = 53;
 const GROUP_SHIFT: u32 = SALT_BITS + HASH_BITS;
 const _: () = assert!(GROUP_BITS + SALT_BITS + HASH_BITS == CURSOR_BITS);
 
-/// The positions one node remembers; the one not used for longest is forgotten first.
+/// A node's cache from SCAN cursors to keys. The least recently used entry is evicted first.
 pub(crate) struct Cursors {
-    /// Two keys of one range may have the same hash, and a scan that is led back by it would be led back each time: nodes hash
-    /// in different ways.
+    /// A random salt for the key hashes. If two keys of a range had the same hash on every node, a scan could
+    /// jump back to the earlier key forever. Nodes therefore use different salts.
     salt: u64,
     positions: Mutex<Positions>,
 }
@@ -51,7 +55,8 @@ impl Default for Cursors {
     }
 }
 
-/// The cursor that stands for this key of a group; never 0.
+/// Returns the cursor for `key` in `group`. The result is never 0, which marks the start and the end of a
+/// scan.
 fn cursor_of(group: GroupId, salt: u64, key: &[u8]) -> u64 {
     let salt = salt % (1 << SALT_BITS);
     let hash = |bytes: &[u8], seed, bits| xxh3_64_with_seed(bytes, seed) >> (u64::BITS - bits);
@@ -59,13 +64,14 @@ fn cursor_of(group: GroupId, salt: u64, key: &[u8]) -> u64 {
     group << GROUP_SHIFT | salt << HASH_BITS | hash(key, salt, HASH_BITS).max(1)
 }
 
-/// True if the cursor stands for this key, as far as it tells.
+/// Returns `true` if the hashes in `cursor` match `group` and `key`. A hash collision can cause a false
+/// match.
 fn stands_for(cursor: u64, group: GroupId, key: &[u8]) -> bool {
     cursor_of(group, cursor >> HASH_BITS, key) == cursor
 }
 
 impl Cursors {
-    /// The cursor of a position in this group.
+    /// Returns a cursor for the key `position` in `group`, and caches the key.
     pub(crate) fn number(&self, group: GroupId, position: Bytes) -> u64 {
         let mut positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
         let numbers =
@@ -80,7 +86,7 @@ impl Cursors {
         number
     }
 
-    /// The position with this number, if it is remembered.
+    /// Returns the key for the cursor `number` if it is cached, and marks it as recently used.
     pub(crate) fn position(&self, number: u64) -> Option<Bytes> {
         let mut positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
         let position = positions.by_number.get(&number)?.0.clone();
@@ -88,7 +94,7 @@ impl Cursors {
         Some(position)
     }
 
-    /// Where scans of this range were of late, the latest first.
+    /// Returns the positions of recent scans in `range`, most recent first.
     fn trails(&self, range: &RangeRoute) -> Vec<Bytes> {
         let positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = positions.by_use.values().rev().take(TRAILS_LOOKED_AT_MAX);
@@ -122,22 +128,28 @@ fn is_before(key: &Bytes, end: Option<&Bytes>) -> bool {
     end.is_none_or(|end| key < end)
 }
 
-/// Keys that are looked at from each place where another scan was last.
+/// The number of keys that a search examines from each position of a recent scan.
 const TRAIL_KEYS: u32 = 256;
 
-/// The search for the key that a cursor stands for.
+/// The state of a search for the key of a cursor that is not in this node's cache.
 struct Search {
     cursor: u64,
     range: RangeRoute,
-    /// More ranges that the cursor may mean. It is the first one, in the order of keys, where none of them has the key.
+    /// The remaining ranges whose group hash matches the cursor. If no range contains the key, the scan
+    /// restarts at the first matching range in key order.
     others: Vec<RangeRoute>,
     fallback: Bytes,
-    /// Where to look, the last one first. One page each, but for the first: from there on, to the end of the range.
+    /// A stack of keys from which to search. Each entry is searched for one page, except the bottom one,
+    /// which is searched to the end of the range.
     starts: Vec<Bytes>,
 }
 
 impl Search {
-    /// Or where the scan goes on, if that is clear: a cursor that no range is named by is an older version's, or made up.
+    /// Starts a search for the key of `cursor`. If no search is needed, returns `Err` with the key at which
+    /// the scan continues.
+    ///
+    /// A cursor that matches no range was issued by an older version or invented by the client, and restarts
+    /// the scan.
     fn new(cursor: u64, cursors: &Cursors, service: &dyn Service) -> Result<Search, Bytes> {
         let is_named =
             |range: &RangeRoute| cursor_of(range.group, 0, b"") >> GROUP_SHIFT == cursor >> GROUP_SHIFT;
@@ -165,8 +177,9 @@ impl Search {
     }
 
     fn part(&self) -> Part {
-        let start = self.starts.last().expect("until it has ended");
-        // A cursor is a short hash: the more keys are compared with it at places where other scans are, the likelier is a wrong one.
+        let start = self.starts.last().expect("an unfinished search has a start key");
+        // Examine few keys near the positions of other scans. The hash is short, so each comparison adds to
+        // the risk of a false match.
         let examine = if self.starts.len() > 1 {
             TRAIL_KEYS
         } else {
@@ -175,7 +188,8 @@ impl Search {
         scan_part(&self.range, start, None, examine)
     }
 
-    /// Where the scan goes on, once that is clear.
+    /// Searches one page. Returns the key at which the scan continues, or `None` if the search needs another
+    /// page.
     fn take(&mut self, page: Page, cursors: &Cursors) -> Option<Bytes> {
         let mut keys = page.rows.into_iter().map(|(key, _)| key);
         if let Some(found) = keys.find(|key| stands_for(self.cursor, self.range.group, key)) {
@@ -198,7 +212,8 @@ impl Search {
     }
 }
 
-/// Where to look in a range, the last one first.
+/// Returns the stack of keys from which to search `range`. The most recent scan position is on top, and the
+/// start of the range is at the bottom.
 fn starts_in(range: &RangeRoute, cursors: &Cursors) -> Vec<Bytes> {
     let mut starts = cursors.trails(range);
     starts.push(range.start.clone());
@@ -206,27 +221,28 @@ fn starts_in(range: &RangeRoute, cursors: &Cursors) -> Vec<Bytes> {
     starts
 }
 
-/// A SCAN under way.
+/// The state of one SCAN command.
 pub(crate) struct ScanStep {
     cursors: Arc<Cursors>,
-    /// Until it is known where the page starts.
+    /// The search for the cursor's key. `None` once the start of the page is known.
     search: Option<Search>,
-    /// The glob.
+    /// The glob pattern given with MATCH.
     pattern: Option<Bytes>,
-    /// COUNT.
+    /// The number of keys to examine, given with COUNT.
     examine: u32,
-    /// The service's when it began: a later one ends the page early.
+    /// The value of `Service::layout` when the command started. If it changes, the command does not continue
+    /// into the next range.
     layout: u64,
     /// The range being scanned.
     range: RangeRoute,
-    /// Its page, once there is one worth returning.
+    /// The keys to return.
     keys: Vec<Bytes>,
-    /// Where the next SCAN goes on; 0: the end.
+    /// The cursor to return. 0 means that the scan is complete.
     cursor: u64,
 }
 
 impl ScanStep {
-    /// The scan, and what it asks for first.
+    /// Returns the state of a new SCAN command, and its first request.
     pub(crate) fn new(
         cursor: u64,
         pattern: Option<Bytes>,
@@ -265,7 +281,8 @@ impl ScanStep {
         scan_part(&self.range, start, self.pattern.as_deref(), self.examine)
     }
 
-    /// Goes on in the next range if this one had nothing to return.
+    /// Handles one page. If the page reaches the end of its range without a key to return, the scan continues
+    /// in the next range.
     pub(crate) fn take(&mut self, page: Page, service: &dyn Service) -> Next {
         if let Some(search) = &mut self.search {
             let Some(start) = search.take(page, &self.cursors) else {
@@ -284,7 +301,7 @@ impl ScanStep {
         Next::Done
     }
 
-    /// Bytes that it keeps for the reply.
+    /// Returns the total size of the keys held for the reply, in bytes.
     pub(crate) fn kept(&self) -> usize {
         self.keys.iter().map(Bytes::len).sum()
     }

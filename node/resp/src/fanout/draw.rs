@@ -1,5 +1,8 @@
-//! RANDOMKEY: some key of some range. Not all keys are equally likely, as that would need a count of them. Each range is equally
-//! likely, and in one with many keys a few places are looked at.
+//! Implements RANDOMKEY.
+//!
+//! The choice is not uniform over all keys, because that would require counting them. The command picks a
+//! range uniformly at random. In a range with many keys, it jumps forward a few times by a random distance,
+//! and picks a key from the last page that it read.
 
 use super::part::{Next, Part, range_of, scan_part};
 use crate::protocol::reply::Reply;
@@ -8,29 +11,29 @@ use flotilla_kv::answer::Page;
 use flotilla_service::{RangeRoute, Service};
 use std::hash::{BuildHasher, RandomState};
 
-/// Keys that are looked at in one place.
+/// The number of keys that one request examines.
 const KEYS: u32 = 64;
-/// Places beyond the first.
+/// The maximum number of non-empty pages that one RANDOMKEY reads.
 const JUMPS: u32 = 3;
 
-/// A RANDOMKEY under way.
+/// The state of one RANDOMKEY command.
 pub(crate) struct Draw {
     range: RangeRoute,
-    /// At the last place where there were any.
+    /// The keys of the last non-empty page, from which the result is picked.
     keys: Vec<Bytes>,
     jumps: u32,
-    /// It has gone on at the first range after the last.
+    /// Whether the search has wrapped around from the last range to the first.
     has_wrapped: bool,
 }
 
-/// Below `end`.
+/// Returns a random number below `end`, or 0 if `end` is 0.
 fn drawn(end: usize) -> usize {
     let draw = RandomState::new().hash_one(end);
     usize::try_from(draw % end.max(1) as u64).expect("below a size")
 }
 
 impl Draw {
-    /// And what it asks for first.
+    /// Picks a random range. Returns the state of the command and its first request.
     pub(crate) fn new(service: &dyn Service) -> (Draw, Part) {
         let mut ranges = service.ranges();
         let range = ranges.swap_remove(drawn(ranges.len()));
@@ -76,7 +79,7 @@ impl Draw {
     }
 }
 
-/// A place behind this key, near or far.
+/// Returns a position at a random distance after `key`, by incrementing the last byte of a random prefix.
 fn beyond(key: &[u8]) -> Bytes {
     const STEPS: usize = 8;
     let mut start = key[..(drawn(key.len()) + 1).min(key.len())].to_vec();

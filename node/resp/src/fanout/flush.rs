@@ -1,8 +1,9 @@
-//! FLUSHALL. Each range is emptied in steps that list some keys and then delete them by name.
+//! Implements FLUSHALL. Each range is emptied in steps that list some keys and then delete them by name.
 //!
-//! A deleted key takes disk space until it is merged away, and the store reserves that space by the size of the log entry.
-//! `KeyCommand::FlushSpan` deletes thousands of keys with an entry of a few bytes, and could overfill a disk that is nearly
-//! full. It is therefore sent only at the end, for expired keys and for those that were written meanwhile.
+//! A deletion takes disk space until the store merges it away, and the store reserves that space according to
+//! the size of the log entry. `KeyCommand::FlushSpan` deletes thousands of keys with an entry of a few bytes,
+//! and could overfill a disk that is nearly full. It is therefore sent only at the end, to delete expired
+//! keys and keys that were written during the flush.
 
 use super::part::{Keys, Next, Part, read_part};
 use bytes::Bytes;
@@ -15,16 +16,16 @@ use std::time::Duration;
 const STEP_KEYS_MAX: usize = 1024;
 const STEP_BYTES_SOFT: usize = 32 << 10;
 
-/// A FLUSHALL under way. Each range is one part.
+/// The state of one FLUSHALL command. Each range is one part.
 pub(crate) struct Flush {
     ranges: Vec<Progress>,
-    /// The time for which a step whose outcome is unknown is repeated.
+    /// The time after the last answer within which a step with an unknown outcome is retried.
     pub(crate) retry_time: Duration,
 }
 
 struct Progress {
     range: RangeRoute,
-    /// The first key that is not deleted yet, or `None` once all listed keys are.
+    /// The first key that is not deleted yet, or `None` once all listed keys are deleted.
     next: Option<Bytes>,
     /// The value that `next` gets when the delete in flight has succeeded. `None` if no delete is in flight.
     after_delete: Option<Option<Bytes>>,
@@ -33,7 +34,7 @@ struct Progress {
 }
 
 impl Flush {
-    /// Returns the command and the first request to each range.
+    /// Returns the state of a new FLUSHALL command, and the first request to each range.
     pub(crate) fn new(ranges: Vec<RangeRoute>, retry_time: Duration) -> (Flush, Vec<Part>) {
         let begin = |range: RangeRoute| Progress {
             next: Some(range.start.clone()),
@@ -46,12 +47,13 @@ impl Flush {
         (Flush { ranges, retry_time }, parts)
     }
 
-    /// Returns the request that begins the current step of a range again.
+    /// Returns the request that restarts the current step for the range with index `part`.
     pub(crate) fn repeat(&mut self, part: usize) -> Part {
         self.ranges[part].begin_step()
     }
 
-    /// Takes the answer to the last request of a range.
+    /// Handles the answer to the latest request to the range with index `part`, and returns the next request,
+    /// if any.
     pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
         let progress = &mut self.ranges[part];
         match (answer, progress.after_delete.take()) {

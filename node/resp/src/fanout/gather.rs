@@ -1,6 +1,11 @@
-//! Commands that touch several ranges: their parts' answers become one reply. Some parts take several steps, each of which
-//! goes on at a key, wherever that key is served by then. Each step is atomic, the whole is not. WATCH and EXEC ask one
-//! range, but its answer is about several keys or commands.
+//! Combines the answers to several requests into the reply to one command.
+//!
+//! A command that involves several ranges has one part for each range. A part can take several steps. Each
+//! step continues at a key, and is routed to the range that holds this key at that time. Each step is atomic,
+//! but the whole command is not.
+//!
+//! WATCH and EXEC also use this module. They involve only one range, but its answer covers several keys or
+//! commands.
 
 use super::counts::{Count, Info};
 use super::cursors::ScanStep;
@@ -21,65 +26,66 @@ use multiraft::Outcome;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// What becomes of the parts' answers.
+/// The command-specific state that combines the answers of all parts.
 pub(crate) enum Join {
-    /// Their sum.
+    /// The sum of the integer answers, for DEL and EXISTS.
     Sum(i64),
-    /// MGET, and EXISTS of many keys.
+    /// The state of an MGET, or of an EXISTS with many keys.
     Reading(Box<Reading>),
-    /// DBSIZE.
+    /// The state of a DBSIZE command.
     Count(Count),
-    /// All keys that match.
+    /// The state of a KEYS command.
     Keys {
-        /// The glob.
+        /// The glob pattern that keys must match.
         pattern: Bytes,
-        /// Where each part is looking.
+        /// The range that each part scans.
         ranges: Vec<RangeRoute>,
-        /// Found so far.
+        /// The matching keys found so far.
         keys: Vec<Bytes>,
     },
-    /// FLUSHALL.
+    /// The state of a FLUSHALL or FLUSHDB command.
     Flush(Flush),
-    /// One page of a scan.
+    /// The state of a SCAN command, which returns one page.
     Scan(Box<ScanStep>),
-    /// INFO.
+    /// The state of an INFO command that counts keys.
     Info(Box<Info>),
-    /// RANDOMKEY.
+    /// The state of a RANDOMKEY command.
     Draw(Draw),
-    /// Keys in order.
+    /// The state of a FLOTILLA.SCAN command.
     Walk(Box<Walk>),
-    /// WATCH.
+    /// The keys of a WATCH command. The answer provides their versions.
     Watch(Arc<Watch>),
-    /// EXEC.
+    /// The replies to the commands of an EXEC.
     Transaction(ExecReply),
 }
 
-/// A FLOTILLA.SCAN under way.
+/// The state of one FLOTILLA.SCAN command.
 pub(crate) struct Walk {
-    /// First key after the last; None: to the end.
+    /// The exclusive end of the scan. `None` means the end of the key space.
     pub(crate) end: Option<Bytes>,
-    /// How many keys at most.
+    /// The maximum number of keys to return.
     pub(crate) limit: u32,
-    /// Reply with values too.
+    /// Whether the reply includes the values.
     pub(crate) values: bool,
-    /// The service's when it began: a later one ends the walk early.
+    /// The value of `Service::layout` when the command started. If it changes, the command returns the keys
+    /// found so far.
     pub(crate) layout: u64,
-    /// Found so far.
+    /// The keys found so far, with their values if requested.
     pub(crate) rows: Vec<(Bytes, Option<Bytes>)>,
-    /// Bytes of those.
+    /// The total size of the keys and values in `rows`, in bytes.
     pub(crate) bytes: usize,
-    /// Where the next one goes on; None: the end.
+    /// The key at which the scan continues. `None` if it has reached the end.
     pub(crate) next: Option<Bytes>,
 }
 
-/// See the module.
+/// Collects the answers and errors of all parts of one command, and writes its reply.
 pub(crate) struct Gather {
     join: Join,
     bytes: usize,
     error: Option<Problem>,
-    /// Some part was done, or may have been.
+    /// Whether some part has taken effect or may have taken effect.
     is_begun: bool,
-    /// When the last answer came.
+    /// The time at which the last answer arrived, or at which the command started.
     heard: Instant,
 }
 
@@ -90,9 +96,9 @@ enum Problem {
     Other(&'static str),
 }
 
-/// Of a write over several ranges.
-const PARTLY: &str =
-    "UNKNOWN some ranges have done their part and others have not: see what is left before you repeat it";
+/// The error for a write that failed in some ranges after it may have taken effect in others.
+const PARTLY: &str = "UNKNOWN the command may have taken effect in only some ranges: check which keys remain before you \
+     retry it";
 
 impl Gather {
     pub(crate) fn new(join: Join) -> Gather {
@@ -105,7 +111,8 @@ impl Gather {
         }
     }
 
-    /// These parts will be sent as they are, not as a step of a transaction: they may take several steps.
+    /// Divides large requests into smaller steps. This is called only outside transactions, because a command
+    /// in a transaction must be a single step.
     pub(crate) fn cut(&mut self, parts: &mut Vec<Part>) {
         match &mut self.join {
             Join::Reading(reading) => reading.cut(parts),
@@ -114,7 +121,7 @@ impl Gather {
         }
     }
 
-    /// Bytes of answers that it keeps for the reply.
+    /// Returns the size of the answers that are held for the reply, in bytes.
     pub(crate) fn kept(&self) -> usize {
         match (&self.error, &self.join) {
             (Some(_), _) | (None, Join::Flush(_)) => 0,
@@ -124,7 +131,7 @@ impl Gather {
         }
     }
 
-    /// Takes one answer.
+    /// Handles the outcome of one request of `part`, and returns the part's next step, if any.
     pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Next {
         let bytes = match outcome {
             Outcome::Answered(bytes) => bytes,
@@ -146,7 +153,7 @@ impl Gather {
         }
     }
 
-    /// Takes one answer that is decoded.
+    /// Handles a decoded answer for `part`, and returns the part's next step, if any.
     pub(crate) fn take_answer(&mut self, part: usize, answer: Answer, service: &dyn Service) -> Next {
         if let Answer::Failed(failure) = answer {
             let instead = match self.error {
@@ -166,7 +173,9 @@ impl Gather {
         }
     }
 
-    /// Handles a part without an answer. A flush is repeated, because the fence keeps the first attempt from following the second.
+    /// Handles a request that was rejected or has an unknown outcome. A step of FLUSHALL with an unknown
+    /// outcome is retried, which is safe because fencing prevents the first attempt from taking effect after
+    /// the second.
     fn miss(&mut self, part: usize, outcome: Outcome) -> Next {
         self.is_begun |= outcome == Outcome::Unknown;
         match &mut self.join {
@@ -187,12 +196,13 @@ impl Gather {
         Next::Done
     }
 
-    /// Writes the reply.
+    /// Writes the command's reply, or the first error that occurred.
     pub(crate) fn write(self, reply: &mut Reply<'_>, spec: &Spec) {
         let error: Refused = match self.error {
             None => return self.join.write(reply),
             Some(_) if matches!(self.join, Join::Info(_)) => return self.join.write(reply),
-            // Whatever the rest was refused for.
+            // Some ranges may have applied the write, so the error must not claim that nothing was changed,
+            // whatever the reason for the rejection.
             Some(Problem::Refused(Outcome::Refused(_)) | Problem::Failed(_))
                 if self.is_begun && spec.flags.contains(&"write") =>
             {
@@ -238,7 +248,8 @@ impl Join {
         Next::Done
     }
 
-    /// What to ask for after such a refusal.
+    /// Returns the request to send instead after `part` failed with `failure`, or `None` if there is no
+    /// fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
         match (self, failure) {
             (Join::Info(info), failure) => info.instead(part, failure),
@@ -248,7 +259,7 @@ impl Join {
         }
     }
 
-    /// It has failed: there will be nothing to reply.
+    /// Discards the results collected so far, because a part of the command has failed.
     fn forget(&mut self) {
         match self {
             Join::Keys { keys, .. } => *keys = Vec::new(),
@@ -285,7 +296,8 @@ impl Join {
 }
 
 impl Walk {
-    /// Goes on until there are as many keys as were asked for.
+    /// Adds one page to the result. Requests another page unless the scan is complete, has reached a limit,
+    /// or the range layout has changed.
     fn take(&mut self, page: Page, service: &dyn Service) -> Next {
         let size = |(key, value): &(Bytes, Option<Bytes>)| key.len() + value.as_ref().map_or(0, Bytes::len);
         self.bytes += page.rows.iter().map(size).sum::<usize>();
@@ -298,7 +310,7 @@ impl Walk {
         Next::More(self.part(self.next.as_deref().unwrap_or_default(), service))
     }
 
-    /// The next step, from this key on.
+    /// Returns the request for the page that begins at `start`.
     pub(crate) fn part(&self, start: &[u8], service: &dyn Service) -> Part {
         let found = u32::try_from(self.rows.len()).expect("limited by WALK_KEYS_MAX");
         let scan = Scan {
@@ -325,7 +337,8 @@ impl Walk {
     }
 }
 
-/// Each replica removes all keys of an entry in one go, so many of them take several entries.
+/// Divides a delete of many keys into several requests. A replica deletes all keys of one log entry without
+/// interruption, so a large entry would delay other requests.
 fn cut_delete(part: Part) -> Vec<Part> {
     let Ok(Command::Key(KeyCommand::Delete { keys })) = Command::decode(&part.payload) else {
         return vec![part];
@@ -341,10 +354,11 @@ fn cut_delete(part: Part) -> Vec<Part> {
     keys.chunks(LOOKED_KEYS_MAX).map(of_some).collect()
 }
 
-/// What WATCH saw.
+/// The keys of one WATCH command, and the versions that it read.
 pub(crate) struct Watch {
     pub(crate) keys: Vec<Bytes>,
-    /// Unset: not answered yet. None: it failed.
+    /// The version of each key. The cell is empty until the range answers, and holds `None` if the request
+    /// failed.
     versions: OnceLock<Option<Vec<Option<u64>>>>,
 }
 
@@ -356,12 +370,12 @@ impl Watch {
         }
     }
 
-    /// True once the range has answered.
+    /// Returns `true` once the request for the versions has been answered or has failed.
     pub(crate) fn is_settled(&self) -> bool {
         self.versions.get().is_some()
     }
 
-    /// The range's answer; None: there is none.
+    /// Stores the versions from the range's answer. `None` means that the request failed.
     pub(crate) fn settle(&self, values: Option<Vec<Option<Bytes>>>) {
         let version =
             |bytes: Bytes| u64::from_le_bytes(bytes[..].try_into().expect("a version has eight bytes"));
@@ -379,19 +393,20 @@ impl Watch {
     }
 }
 
-/// What EXEC replies, once its range has answered.
+/// The state from which the reply to EXEC is built.
 #[derive(Default)]
 pub(crate) struct ExecReply {
     pub(crate) steps: Vec<StepReply>,
-    /// A watched key had changed: nothing was done.
+    /// Whether the transaction was aborted because a watched key had changed.
     is_void: bool,
-    /// The transaction, while the range is asked how long the values are that it replies with.
+    /// The transaction's request, which is held back while the gateway queries the lengths of the values that
+    /// it would return.
     pub(crate) held_back: Option<Part>,
-    /// They are too long: nothing was done.
+    /// Whether the transaction was not sent because its replies would be too long.
     is_too_long: bool,
 }
 
-/// What EXEC replies for one of the queued commands.
+/// The reply to one queued command of a transaction, or the state needed to build it.
 pub(crate) enum StepReply {
     Ready(Bytes),
     Shaped(&'static Spec, Shape),
@@ -400,12 +415,13 @@ pub(crate) enum StepReply {
 }
 
 impl ExecReply {
-    /// A watched key had changed.
+    /// Records that the transaction was aborted because a watched key had changed.
     pub(crate) fn void(&mut self) {
         self.is_void = true;
     }
 
-    /// Takes the answers of the steps, in order.
+    /// Assigns the answers to the transaction's steps in order. If the transaction is held back, the answers
+    /// are the lengths of its values, and it is sent if they are within the limit.
     pub(crate) fn take(&mut self, answers: Vec<Answer>, service: &dyn Service) -> Next {
         if let Some(transaction) = self.held_back.take() {
             const AROUND_BYTES: u64 = 16;
@@ -420,13 +436,14 @@ impl ExecReply {
             };
         }
         let mut answers = answers.into_iter();
-        let mut next = || answers.next().expect("one answer a step");
+        let mut next = || answers.next().expect("each step has one answer");
         for step in &mut self.steps {
             match step {
                 StepReply::Ready(_) => {}
                 StepReply::Shaped(spec, shape) => *step = StepReply::Answered(spec, shape.clone(), next()),
                 StepReply::Gathered(_, gather) => {
-                    gather.take_answer(0, next(), service); // commands that take several steps are not queued
+                    // Commands that need several steps cannot be queued.
+                    gather.take_answer(0, next(), service);
                 }
                 StepReply::Answered(..) => unreachable!("answers come once"),
             }

@@ -1,4 +1,4 @@
-//! What a command asks of one range at a time, and the questions that concern a range as a whole.
+//! Defines `Part`, a single request to one range, and builds the requests that count or scan a range.
 
 use crate::limits::EXEC_BYTES;
 use bytes::Bytes;
@@ -12,33 +12,34 @@ use std::hash::{DefaultHasher, Hasher};
 /// One request to one group, before it is sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
-    /// The group, for ordering.
+    /// The group that served the key when the request was built. It is used only for ordering.
     pub(crate) group: GroupId,
-    /// How it is routed.
+    /// The key or group by which the service routes the request.
     pub(crate) target: Target,
-    /// Read or write.
+    /// Whether the request is a read or a write.
     pub(crate) kind: Kind,
     /// The encoded command or query.
     pub(crate) payload: Bytes,
-    /// The answer's bytes at most, or 0 if it is always short.
+    /// The maximum size of the answer in bytes, or 0 if the answer is always short.
     pub(crate) answer_bytes: usize,
-    /// Which keys it writes, for ordering.
+    /// The keys that the request accesses, which determine its order relative to other requests.
     pub(crate) keys: Keys,
 }
 
-/// The keys of a request, as far as order needs them.
+/// The keys of a request, in as much detail as the ordering of a pipeline needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys {
-    /// One key, by its hash.
+    /// A single key, identified by its hash.
     One(u64),
-    /// Several, or all of the group.
+    /// Several keys, or all keys of the group.
     Several,
-    /// All of the group, for a step of FLUSHALL. The request is ordered as a write even if it only reads.
+    /// All keys of the group, for a step of FLUSHALL. The request is ordered as a write even if it only
+    /// reads.
     Flushed,
 }
 
 impl Keys {
-    /// Of a request for one key.
+    /// Returns `Keys::One` with the hash of `key`.
     pub(crate) fn one(key: &[u8]) -> Keys {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);
@@ -46,15 +47,15 @@ impl Keys {
     }
 }
 
-/// What follows an answer to a part.
+/// The action to take after a part has received an answer.
 pub(crate) enum Next {
     /// The part is complete.
     Done,
-    /// Its next step.
+    /// The part continues with this request.
     More(Part),
 }
 
-/// Counts a range's keys.
+/// Returns a request for the number of keys in `range`.
 pub(crate) fn count_part(range: &RangeRoute) -> Part {
     let query = Query::CountSpan {
         start: Slice(&range.start),
@@ -63,7 +64,7 @@ pub(crate) fn count_part(range: &RangeRoute) -> Part {
     read_part(range.group, &range.start, &query)
 }
 
-/// Counts some of them, from here on.
+/// Returns a request that counts one batch of the keys of `range`, beginning at `start`.
 pub(crate) fn weigh_part(range: &RangeRoute, start: &[u8]) -> Part {
     let query = Query::Weigh {
         start: Slice(start),
@@ -73,7 +74,7 @@ pub(crate) fn weigh_part(range: &RangeRoute, start: &[u8]) -> Part {
     read_part(range.group, start, &query)
 }
 
-/// All keys of a range from here on that match.
+/// Returns a request for the next page of keys in `range` that match `pattern`, beginning at `start`.
 pub(crate) fn keys_part(range: &RangeRoute, start: &[u8], pattern: &[u8]) -> Part {
     let query = Query::Scan(Scan {
         start: Slice(start),
@@ -85,7 +86,8 @@ pub(crate) fn keys_part(range: &RangeRoute, start: &[u8], pattern: &[u8]) -> Par
     read_part(range.group, start, &query)
 }
 
-/// A page of a range from here on.
+/// Returns a request that examines up to `examine` keys of `range`, beginning at `start`, and returns those
+/// that match `pattern`.
 pub(crate) fn scan_part(range: &RangeRoute, start: &[u8], pattern: Option<&[u8]>, examine: u32) -> Part {
     let query = Query::Scan(Scan {
         start: Slice(start),
@@ -108,7 +110,8 @@ pub(crate) fn read_part(group: GroupId, key: &[u8], query: &Query<'_>) -> Part {
     }
 }
 
-/// Returns the room to reserve for an answer of the given `size`, or 0 if the answer is always short.
+/// Returns the number of bytes to reserve for an answer of the given `size`, or 0 if the answer is always
+/// short.
 pub(crate) fn answer_bytes(size: AnswerSize, value_bytes_max: usize) -> usize {
     match size {
         AnswerSize::Short => 0,
@@ -120,10 +123,10 @@ pub(crate) fn answer_bytes(size: AnswerSize, value_bytes_max: usize) -> usize {
     }
 }
 
-/// What a key takes in an answer, at most, if it is not a long one.
+/// The number of bytes to reserve for each key in an answer. Only unusually long keys need more.
 const KEY_BYTES: usize = 4096;
 
-/// The range that holds this key.
+/// Returns the range that holds `key`.
 pub(crate) fn range_of(service: &dyn Service, key: &[u8]) -> RangeRoute {
     let ranges = service.ranges();
     let after = ranges.partition_point(|range| range.start <= key);

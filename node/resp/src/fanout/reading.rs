@@ -1,12 +1,19 @@
-//! MGET and EXISTS: a range looks at some of their keys at a time (`kv::MultiGet`), and the reply is still of one moment.
+//! Implements MGET, and EXISTS with many keys, by reading the keys of each range in batches
+//! (`flotilla_kv::MultiGet`).
 //!
-//! **One moment.** When one look was not enough, all keys of the range are looked at again, without their values. What was
-//! changed meanwhile is read again, until a whole round finds nothing new: between that round and the one before, everything was
-//! as it is replied. Keys that share a tag are replied to only so. For other keys, if they change all the time, each is as it was
-//! at some moment during the command: a split might have put them into several ranges at any time.
+//! # Consistency
 //!
-//! A key that is named several times is read once. In a transaction, and where the range's leader does not know `MultiGet`, all keys
-//! are read at once.
+//! The reply should reflect a single point in time. If a range needed more than one batch, the gateway
+//! therefore reads the versions of all its keys again, and rereads the keys that have changed. It repeats
+//! this until a whole round finds no change. All keys then had the returned values at one time between that
+//! round and the previous one.
+//!
+//! Keys that share a tag always get this guarantee, or the command fails. Other keys that keep changing are
+//! reread only once, so each has a value that it held at some time during the command. This is acceptable
+//! because a split could put such keys into different ranges at any time.
+//!
+//! A key that the command names several times is read once. All keys are read in a single request inside a
+//! transaction, and if the range's leader does not support `MultiGet`.
 
 use super::part::{Keys, Part};
 use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, ROUNDS_MAX};
@@ -20,77 +27,81 @@ use flotilla_service::{Kind, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
 
-/// See the module.
+/// The state of one MGET or EXISTS command that reads its keys in batches.
 pub(crate) struct Reading {
     courses: Vec<Course>,
-    /// Of each key of the command: its course, and its place there.
+    /// For each key argument, its index in `courses` and its index among the keys of that course.
     places: Vec<(u32, u32)>,
-    /// Reply with the values, not with how many there are.
+    /// Whether the reply holds the values (MGET) instead of the number of existing keys (EXISTS).
     values: bool,
-    /// The longest value.
+    /// The configured maximum length of a value, in bytes.
     value_bytes_max: usize,
-    /// Of the values in the reply so far.
+    /// The size of the values read so far in bytes, counting a value once for each time that its key is
+    /// named.
     reply_bytes: usize,
-    /// Of the same, each counted once.
+    /// The size of the values read so far in bytes, counting each value once.
     kept_bytes: usize,
 }
 
-/// The keys of one range.
+/// The progress of reading the command's keys from one range.
 struct Course {
-    /// By which the command keeps its place among the connection's others.
+    /// The range's group, which is used to order the requests relative to the connection's other commands.
     group: GroupId,
-    /// In their order, none twice.
+    /// The keys to read, sorted and without duplicates.
     keys: Vec<Sought>,
     names: Vec<u8>,
     pass: Pass,
-    /// Which keys this pass is about.
+    /// The indexes of the keys that the current pass reads.
     todo: Vec<u32>,
-    /// How many of them it has looked at.
+    /// The number of entries of `todo` that have been read.
     done: usize,
-    /// Looks so far.
+    /// The number of batches answered so far.
     looks: u32,
-    /// Times that something had changed.
+    /// The number of completed passes that checked for changes.
     rounds: u32,
-    /// What a pass has found changed.
+    /// The indexes of the keys that the current check has found to be changed.
     changed: Vec<u32>,
 }
 
-/// One key.
+/// One key to read, and its result.
 struct Sought {
-    /// Where its name ends.
+    /// The offset in `Course::names` at which the key's name ends.
     end: usize,
-    /// How often the command names it.
+    /// The number of times that the command names the key.
     uses: u32,
     found: Option<Found>,
 }
 
-/// What there is of a key.
+/// The version and the value of a key that exists.
 #[derive(Default)]
 struct Found {
     version: u64,
     value: Bytes,
 }
 
-/// What a course is doing.
+/// The kind of pass that a `Course` is making over its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
-    /// Asks for everything at once.
+    /// Reads all keys in a single request.
     Whole,
-    /// Reads.
+    /// Reads the keys in batches.
     Read,
-    /// Looks whether what was read is still so.
+    /// Reads only the versions, to check whether keys have changed since they were read.
     Check,
 }
 
-/// Why there is no reply.
+/// The error for a reply that would exceed `GATHERED_BYTES_MAX`.
 pub(crate) const TOO_LONG: &str =
-    "ERR the reply would be too long: more than 64 MiB; ask for fewer keys, or use SCAN";
-const NEVER_STILL: &str = "TRYAGAIN keys of one tag were written again and again while they were read in several steps: nothing was \
-    changed, try again, or ask for fewer of them (one step reads 1 MiB of values, of 2048 keys at most)";
-const NO_ANSWER: &str = "ERR the answer is not in a format this node understands";
+    "ERR the reply would be too long: the limit is 64 MiB; request fewer keys, or use SCAN";
+const NEVER_STILL: &str = "TRYAGAIN keys with the same tag kept changing while they were read in several \
+     steps: nothing was changed; try again, or request fewer keys (one step reads up to 2048 keys and 1 MiB \
+     of values)";
+const NO_ANSWER: &str =
+    "ERR this node cannot decode the range's answer: check that all nodes run the same version";
 
 impl Reading {
-    /// All keys of a command, by the group that serves them.
+    /// Returns the state for reading the keys in `arguments`. `groups` lists the indexes of the arguments
+    /// that each group serves.
     pub(crate) fn new(
         arguments: &Arguments<'_>,
         groups: BTreeMap<GroupId, Vec<usize>>,
@@ -117,13 +128,13 @@ impl Reading {
         reading
     }
 
-    /// What to ask each range for first, which is everything at once, with a key that it serves.
+    /// Returns, for each range, a key to route by and a query that reads all its keys at once.
     pub(crate) fn queries(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
         let courses = self.courses.iter();
         courses.map(|course| (course.name(0), course.whole(self.values)))
     }
 
-    /// Asks for some of the keys at a time instead.
+    /// Replaces each request that reads all keys of a range at once with a request for the first batch.
     pub(crate) fn cut(&mut self, parts: &mut [Part]) {
         for (at, part) in parts.iter_mut().enumerate() {
             self.courses[at].begin(Pass::Read);
@@ -131,7 +142,8 @@ impl Reading {
         }
     }
 
-    /// The range's leader does not know what a `MultiGet` is: all keys at once. None: it was asked for that.
+    /// Returns a request that reads all keys of `course` at once, for a leader that does not support
+    /// `MultiGet`. Returns `None` if the failed request was already of that kind.
     pub(crate) fn ask_for_all(&mut self, course: usize) -> Option<Part> {
         if self.courses[course].pass == Pass::Whole {
             return None;
@@ -140,7 +152,8 @@ impl Reading {
         Some(self.look(course))
     }
 
-    /// Takes an answer of a range. What to ask it next; None: that was all.
+    /// Handles an answer from the range of `course`. Returns the next request to that range, or `None` if its
+    /// keys are complete.
     pub(crate) fn take(
         &mut self,
         course: usize,
@@ -177,7 +190,7 @@ impl Reading {
         Ok(goes_on.then(|| self.look(course)))
     }
 
-    /// The next step of a course.
+    /// Returns the next request for the course with index `at`.
     fn look(&self, at: usize) -> Part {
         let course = &self.courses[at];
         let left = &course.todo[course.done..];
@@ -208,12 +221,12 @@ impl Reading {
         }
     }
 
-    /// Bytes of what was read so far.
+    /// Returns the size of the values read so far, in bytes.
     pub(crate) fn kept(&self) -> usize {
         self.kept_bytes
     }
 
-    /// Lets go of what was read.
+    /// Frees the values read so far.
     pub(crate) fn forget(&mut self) {
         self.courses.iter_mut().for_each(|course| course.keys.clear());
         (self.kept_bytes, self.reply_bytes) = (0, 0);
@@ -239,7 +252,7 @@ impl Reading {
             }
             key.uses -= 1;
             if key.uses == 0 {
-                key.found = None; // what is written is not kept twice
+                key.found = None; // Free the value, because the reply holds a copy.
             }
         }
     }
@@ -249,7 +262,7 @@ impl Reading {
     }
 }
 
-/// What stands around a value in a reply, about.
+/// The approximate RESP overhead for each value in a reply, in bytes.
 const VALUE_FRAME_BYTES: usize = 8;
 
 impl Course {
@@ -267,7 +280,7 @@ impl Course {
         }
     }
 
-    /// The place of a key that is not before the last one.
+    /// Adds a key and returns its index. Keys must be added in sorted order, so that duplicates are detected.
     fn add(&mut self, name: &[u8]) -> u32 {
         let last = self.keys.len() as u32;
         if last > 0 && self.name(last - 1) == name {
@@ -291,7 +304,8 @@ impl Course {
         &self.names[start..self.keys[key as usize].end]
     }
 
-    /// Asks for all keys at once: an answer without versions, or with nothing else.
+    /// Returns a query for all keys at once. Its answer holds only values if `values` is set, and only
+    /// versions otherwise.
     fn whole(&self, values: bool) -> Bytes {
         let keys = (0..self.keys.len() as u32)
             .map(|key| Slice(self.name(key)))
@@ -302,14 +316,15 @@ impl Course {
         }
     }
 
-    /// Begins with all keys.
+    /// Starts a new pass over all keys.
     fn begin(&mut self, pass: Pass) {
         self.pass = pass;
         self.todo = (0..self.keys.len() as u32).collect();
         self.done = 0;
     }
 
-    /// A pass is over. False: so is the course.
+    /// Starts the next pass after the current one has completed. Returns `false` if no more passes are
+    /// needed, and an error if the keys keep changing.
     fn next_pass(&mut self) -> Result<bool, &'static str> {
         match self.pass {
             Pass::Whole => return Ok(false),
@@ -334,7 +349,8 @@ impl Course {
         Ok(true)
     }
 
-    /// True if another key of the command shares this one's tag: it would lie beside it.
+    /// Returns `true` if another key of the command shares this key's tag. The keys are sorted, so only its
+    /// neighbours need to be checked.
     fn has_kin(&self, key: u32) -> bool {
         let beside = [key.checked_sub(1), Some(key + 1)].into_iter().flatten();
         let mut beside = beside.filter(|other| (*other as usize) < self.keys.len());
@@ -343,7 +359,7 @@ impl Course {
 }
 
 impl Found {
-    /// None: these bytes are not what was asked for.
+    /// Decodes the answer for one key. Returns `None` if `bytes` is not in the format that the pass expects.
     fn read(bytes: Bytes, pass: Pass, values: bool) -> Option<Found> {
         match pass {
             Pass::Whole if values => Some(Found {

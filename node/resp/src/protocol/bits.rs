@@ -3,23 +3,24 @@
 use super::reply::{Refused, Reply};
 use std::ops::Range;
 
-/// Which part of a value BITCOUNT and BITPOS look at.
+/// The section of a value that BITCOUNT or BITPOS examines.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bits {
-    /// As they were given; None: everything.
+    /// The start offset as the client gave it. If `start` or `end` is `None`, the section is unbounded on
+    /// that side.
     pub(crate) start: Option<i64>,
     pub(crate) end: Option<i64>,
-    /// They count bits, not bytes.
+    /// Whether `start` and `end` are offsets in bits instead of bytes.
     pub(crate) in_bits: bool,
 }
 
 impl Bits {
-    /// Both count from the end, in the wrong order.
+    /// Returns `true` if both offsets are negative and `start` is greater than `end`.
     pub(crate) fn is_reversed(&self) -> bool {
         matches!((self.start, self.end), (Some(start @ ..0), Some(end @ ..0)) if start > end)
     }
 
-    /// The first bit, and the one after the last.
+    /// Returns the range of bit positions that this section covers in `value`.
     fn of(&self, value: &[u8]) -> Range<usize> {
         let unit = if self.in_bits { 1 } else { 8 };
         let length = (value.len() * 8 / unit) as i64;
@@ -68,18 +69,19 @@ fn bit(value: &[u8], at: usize) -> bool {
     value[at / 8] & (0x80 >> (at % 8)) != 0
 }
 
-/// The reply to BITCOUNT. What is wrong with its arguments does not matter where there is no key.
+/// Writes the reply to BITCOUNT. As in Redis, invalid range arguments are ignored if the key does not exist.
 pub(crate) fn write_count(reply: &mut Reply<'_>, value: Option<&[u8]>, part: &Result<Bits, Refused>) {
     match (value, part) {
         (None, _) => reply.integer(0),
         (Some(_), Err(error)) => reply.error(&error.0),
-        // As in Redis, even where both are before the beginning.
+        // Redis returns 0 here even if both offsets lie before the start of the value.
         (Some(_), Ok(part)) if part.is_reversed() => reply.integer(0),
         (Some(value), Ok(part)) => reply.integer(count(value, part.of(value)).into()),
     }
 }
 
-/// The reply to BITPOS. Behind a value there are zeros without end, unless an end was given.
+/// Writes the reply to BITPOS. Unless an end offset was given, the value is treated as if it were padded with
+/// zeros on the right.
 pub(crate) fn write_position(
     reply: &mut Reply<'_>,
     value: Option<&[u8]>,

@@ -1,5 +1,8 @@
-//! Bytes to commands: arrays of bulk strings, or inline lines. Arguments are positions in the query buffer; nothing is
-//! copied. Incomplete input is resumed where it stopped. What a command means is not decided here.
+//! Parses Redis commands, which are either arrays of bulk strings or inline lines.
+//!
+//! The decoder is incremental, so it resumes where it stopped when more input arrives. The arguments of an
+//! array are stored as positions in the input buffer and are not copied. The decoder does not interpret
+//! commands.
 
 use crate::limits::{
     ARGUMENTS_MAX, ARGUMENTS_MAX_UNAUTHENTICATED, BULK_BYTES_MAX, BULK_BYTES_MAX_UNAUTHENTICATED,
@@ -9,7 +12,8 @@ use flotilla_kv::number;
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// Input after which the stream can not be understood any more: the error is sent, then the connection ends.
+/// An error after which the rest of the input cannot be parsed. The gateway sends the error and closes the
+/// connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProtocolError(pub(crate) Cow<'static, [u8]>);
 
@@ -25,7 +29,7 @@ pub(crate) struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// Those that lie here.
+    /// Returns the arguments that are located at `ranges` within `bytes`.
     pub(crate) fn new(bytes: &'a [u8], ranges: &'a [Range<usize>]) -> Arguments<'a> {
         Arguments { bytes, ranges }
     }
@@ -34,12 +38,13 @@ impl<'a> Arguments<'a> {
         self.ranges.len()
     }
 
-    /// From this position on.
+    /// Returns the arguments from index `first` onwards.
     pub(crate) fn from(&self, first: usize) -> Arguments<'a> {
         Arguments::new(self.bytes, &self.ranges[first..])
     }
 
-    /// The argument at this position; the caller has checked the number of arguments.
+    /// Returns the argument at index `at`. Panics if there is none, so the caller must check the number of
+    /// arguments.
     pub(crate) fn get(&self, at: usize) -> &'a [u8] {
         &self.bytes[self.ranges[at].clone()]
     }
@@ -50,24 +55,28 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// Reads one command after the other.
+/// An incremental parser that decodes one command at a time.
 #[derive(Default)]
 pub(crate) struct Decoder {
-    /// Arguments so far.
+    /// The positions of the arguments parsed so far.
     ranges: Vec<Range<usize>>,
-    /// Arguments still to come; None: the header has not been read.
+    /// The number of arguments that are still missing. `None` until the array's header has been parsed.
     missing: Option<usize>,
     /// The length of the argument whose header has been read.
     bulk: Option<usize>,
-    /// Where to go on in the buffer.
+    /// The offset in the buffer at which parsing resumes.
     at: usize,
     /// The unquoted arguments of an inline command.
     inline: Option<Vec<u8>>,
 }
 
 impl Decoder {
-    /// Reads on in a buffer that starts with the current command. Once it is complete: its length in the buffer, and
-    /// `arguments` gives what it says (nothing, for an empty line). Then the buffer is advanced and `next` called.
+    /// Continues to parse `buffer`, which must start with the current command. Returns the command's length
+    /// in bytes once it is complete, and `None` if more input is needed. Stricter limits apply unless the
+    /// client is `trusted`, that is, authenticated.
+    ///
+    /// After a complete command, call `arguments` to get its arguments. An empty line has none. Then remove
+    /// the command from the buffer and call `next`.
     pub(crate) fn decode(&mut self, buffer: &[u8], trusted: bool) -> Result<Option<usize>, ProtocolError> {
         let Some(first) = buffer.first() else {
             return Ok(None);
@@ -86,7 +95,7 @@ impl Decoder {
         Ok(Some(self.at))
     }
 
-    /// The arguments of the complete command.
+    /// Returns the arguments of the command that `decode` has completed.
     pub(crate) fn arguments<'a>(&'a self, buffer: &'a [u8]) -> Arguments<'a> {
         Arguments {
             bytes: self.inline.as_deref().unwrap_or(buffer),
@@ -94,7 +103,7 @@ impl Decoder {
         }
     }
 
-    /// Forgets the command that was complete.
+    /// Resets the decoder for the next command.
     pub(crate) fn next(&mut self) {
         self.ranges.clear();
         self.ranges.shrink_to(64);
@@ -104,7 +113,7 @@ impl Decoder {
         self.inline = None;
     }
 
-    /// Bytes that are certainly still to come for this command.
+    /// Returns how many bytes of the current argument are still missing if the buffer holds `buffered` bytes.
     pub(crate) fn wanted(&self, buffered: usize) -> usize {
         self.bulk
             .map_or(0, |length| (self.at + length + 2).saturating_sub(buffered))
@@ -193,7 +202,8 @@ impl Decoder {
     }
 }
 
-/// The line that begins at `start`, and where the next one begins.
+/// Returns the line that begins at `start` and the offset of the next line, or `None` if the line is
+/// incomplete.
 fn line_at(buffer: &[u8], start: usize) -> Option<(&[u8], usize)> {
     let rest = buffer.get(start..)?;
     let searched = &rest[..rest.len().min(LINE_BYTES_MAX)];
@@ -209,7 +219,9 @@ fn more_of_line(length: usize, error: &'static str) -> Result<bool, ProtocolErro
     }
 }
 
-/// Words with shell-like quotes: `"..."` with escapes, `'...'` with `\'`. None: a quote is not closed.
+/// Splits an inline command into words. Returns the unquoted bytes and the position of each word in them, or
+/// `None` if the quotes are unbalanced. As in a shell, `"..."` supports escape sequences, and `'...'`
+/// supports only `\'`.
 fn split_words(line: &[u8]) -> Option<(Vec<u8>, Vec<Range<usize>>)> {
     let (mut text, mut ranges) = (Vec::with_capacity(line.len()), Vec::new());
     let mut rest = line.trim_ascii_start();
@@ -221,7 +233,7 @@ fn split_words(line: &[u8]) -> Option<(Vec<u8>, Vec<Range<usize>>)> {
     Some((text, ranges))
 }
 
-/// Reads one word; what follows it.
+/// Appends the first word of `rest` to `text` without its quotes, and returns the remaining input.
 fn read_word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         match rest {
@@ -237,7 +249,8 @@ fn read_word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// A closing quote must end the word.
+/// Returns `rest`, the input after a closing quote, if it is empty or starts with whitespace. A closing quote
+/// must end its word.
 fn end_of_word(rest: &[u8]) -> Option<&[u8]> {
     rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest)
 }
@@ -295,7 +308,8 @@ mod tests {
 
     type Commands = Vec<Vec<Vec<u8>>>;
 
-    /// Feeds pieces; the commands found, and the error that ended it.
+    /// Feeds `pieces` to a decoder. Returns the decoded commands, and the error that stopped the decoding, if
+    /// any.
     fn feed(pieces: &[&[u8]], trusted: bool) -> (Commands, Option<String>) {
         let (mut decoder, mut buffer, mut commands) = (Decoder::default(), Vec::new(), Vec::new());
         for piece in pieces {

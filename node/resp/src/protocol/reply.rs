@@ -1,39 +1,40 @@
-//! Replies to bytes, in either version of the protocol.
+//! Encodes replies in RESP2 or RESP3.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use flotilla_kv::number::Text;
 use std::borrow::Cow;
 
-/// The version of the protocol a client speaks.
+/// The protocol version that a connection uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// RESP2: every client starts with it.
+    /// RESP2, which every connection starts with.
     #[default]
     Two,
-    /// RESP3: after `HELLO 3`.
+    /// RESP3, which a client selects with `HELLO 3`.
     Three,
 }
 
-/// Writes replies.
+/// An encoder that appends replies to a buffer.
 pub(crate) struct Reply<'a> {
-    /// Where to.
+    /// The buffer to which replies are appended.
     pub(crate) out: &'a mut BytesMut,
-    /// In which version.
+    /// The protocol version in which replies are encoded.
     pub(crate) protocol: Protocol,
 }
 
 impl Reply<'_> {
-    /// `+text`
+    /// Writes the simple string `+text`.
     pub(crate) fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
-    /// `+OK`
+    /// Writes the simple string `+OK`.
     pub(crate) fn ok(&mut self) {
         self.out.put_slice(b"+OK\r\n");
     }
 
-    /// `-text`; the text starts with its code. Line breaks become spaces.
+    /// Writes the error `-text`. The text must start with its error code. Line breaks are replaced with
+    /// spaces.
     pub(crate) fn error(&mut self, text: impl AsRef<[u8]>) {
         self.out.put_u8(b'-');
         for &byte in text.as_ref() {
@@ -43,19 +44,19 @@ impl Reply<'_> {
         self.out.put_slice(b"\r\n");
     }
 
-    /// `:number`
+    /// Writes the integer `:number`.
     pub(crate) fn integer(&mut self, number: i64) {
         self.line(b':', Text::of(number).as_bytes());
     }
 
-    /// `$length` and the bytes.
+    /// Writes a bulk string, which is `$length` followed by the bytes.
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         self.header(b'$', bytes.len());
         self.out.put_slice(bytes);
         self.out.put_slice(b"\r\n");
     }
 
-    /// Text that RESP3 marks as readable (`=`), RESP2 does not.
+    /// Writes human-readable text, as a verbatim string (`=`) in RESP3 and as a bulk string in RESP2.
     pub(crate) fn verbatim(&mut self, text: &str) {
         match self.protocol {
             Protocol::Two => self.bulk(text.as_bytes()),
@@ -68,7 +69,7 @@ impl Reply<'_> {
         }
     }
 
-    /// No value.
+    /// Writes the null reply that stands for a missing value.
     pub(crate) fn null(&mut self) {
         self.out.put_slice(match self.protocol {
             Protocol::Two => b"$-1\r\n",
@@ -76,7 +77,7 @@ impl Reply<'_> {
         });
     }
 
-    /// No array.
+    /// Writes the null reply that stands for a missing array.
     pub(crate) fn null_array(&mut self) {
         self.out.put_slice(match self.protocol {
             Protocol::Two => b"*-1\r\n",
@@ -84,24 +85,24 @@ impl Reply<'_> {
         });
     }
 
-    /// An array of this many replies follows.
+    /// Writes the header of an array. The caller must then write `length` elements.
     pub(crate) fn array(&mut self, length: usize) {
         self.header(b'*', length);
     }
 
-    /// An array of texts.
+    /// Writes `texts` as an array of bulk strings.
     pub(crate) fn texts(&mut self, texts: &[&str]) {
         self.array(texts.len());
         texts.iter().for_each(|text| self.bulk(text.as_bytes()));
     }
 
-    /// An array of keys.
+    /// Writes `keys` as an array of bulk strings.
     pub(crate) fn keys(&mut self, keys: &[Bytes]) {
         self.array(keys.len());
         keys.iter().for_each(|key| self.bulk(key));
     }
 
-    /// A set of this many replies follows.
+    /// Writes the header of a set, which is an array in RESP2. The caller must then write `length` elements.
     pub(crate) fn set(&mut self, length: usize) {
         self.header(
             if self.protocol == Protocol::Three {
@@ -113,7 +114,7 @@ impl Reply<'_> {
         );
     }
 
-    /// A map of this many pairs follows.
+    /// Writes the header of a map, which is a flat array in RESP2. The caller must then write `length` pairs.
     pub(crate) fn map(&mut self, length: usize) {
         match self.protocol {
             Protocol::Two => self.header(b'*', length * 2),
@@ -133,12 +134,12 @@ impl Reply<'_> {
     }
 }
 
-/// Why a command is not done: the text of the error reply, its code first.
+/// The error reply for a rejected command. The text starts with the error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused(pub(crate) Cow<'static, [u8]>);
 
 impl Refused {
-    /// The client's bytes between two texts, as they are.
+    /// Returns an error that consists of `before`, the client's unescaped bytes `quoted`, and `after`.
     pub(crate) fn quoting(before: &str, quoted: &[u8], after: &str) -> Refused {
         Refused([before.as_bytes(), quoted, after.as_bytes()].concat().into())
     }

@@ -1,4 +1,4 @@
-//! How a state machine's answer reads as a reply.
+//! Converts the state machine's answers and failures into Redis replies.
 
 use super::bits::{Bits, write_count, write_position};
 use super::reply::{Refused, Reply};
@@ -8,51 +8,50 @@ use flotilla_kv::{Answer, Failure};
 use multiraft::{Outcome, Refusal};
 use std::borrow::Cow;
 
-/// What the reply to one answer looks like.
+/// The rule for converting one answer of the state machine into a reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Shape {
-    /// As the answer is: a value, a number, OK, or null.
+    /// Replies with the answer unchanged: a value, an integer, OK or null.
     Plain,
-    /// 1 for done, 0 for not done.
+    /// Replies 1 if the write took effect, and 0 otherwise.
     Flag,
-    /// OK, whatever the number.
+    /// Replies OK, whichever integer the answer holds.
     Ok,
-    /// The number; an error if there is no such key.
+    /// Replies with the answer's integer, or with an error if the key does not exist.
     Existing,
-    /// OK; an error if there is no such key.
+    /// Replies OK, or with an error if the key does not exist.
     ExistingOk,
-    /// The type of the value.
+    /// Replies with the name of the value's type, as TYPE does.
     TypeName,
-    /// Time left to live.
+    /// Replies with the remaining time to live, as TTL and PTTL do.
     Remaining(Unit),
-    /// Deadline.
+    /// Replies with the absolute expiry time, as EXPIRETIME and PEXPIRETIME do.
     Deadline(Unit),
-    /// This error if the key exists, null otherwise.
+    /// Replies with this error if the key exists, and with null otherwise.
     ErrorIfPresent(Cow<'static, [u8]>),
-    /// The same with a text.
+    /// Replies with this text if the key exists, and with null otherwise.
     TextIfPresent(&'static str),
-    /// The same with the number 1.
+    /// Replies 1 if the key exists, and with null otherwise.
     OneIfPresent,
-    /// This bit of the answer's first byte.
+    /// Replies with the bit at this position in the answer's first byte. Position 0 is the most significant
+    /// bit.
     Bit(u8),
-    /// BITCOUNT.
+    /// Replies with the number of set bits in a section of the value, for BITCOUNT.
     BitCount(Result<Bits, Refused>),
-    /// BITPOS.
+    /// Replies with the position of the first bit that has the given value, for BITPOS.
     BitPosition(bool, Result<Bits, Refused>),
-    /// The bytes that a key of this length takes with its value, where it is stored.
+    /// Replies with the stored size of the key and its value, for MEMORY USAGE. Holds the length of the key.
     Size(usize),
 }
 
-/// Of times in arguments and replies.
+/// The unit of a time in an argument or a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
-    /// Seconds.
     Seconds,
-    /// Milliseconds.
     Milliseconds,
 }
 
-/// Writes the reply.
+/// Converts `answer` according to `shape`, and writes it as the reply to the command `spec`.
 pub(crate) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, answer: &Answer) {
     match (shape, answer) {
         (_, Answer::Failed(failure)) => reply.error(&failure_text(*failure, spec).0),
@@ -105,11 +104,12 @@ pub(crate) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, an
     }
 }
 
-/// The error for a request that was not answered.
+/// Returns the error text for a request that was rejected or whose outcome is unknown.
 pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Unknown => {
-            "UNKNOWN the outcome is not known: the command may have taken effect or may yet; repeat it only if that is safe"
+            "UNKNOWN the outcome is not known: the command may have taken effect or may still do so; retry \
+             it only if that is safe"
         }
         Outcome::Refused(Refusal::Overloaded) => "TRYAGAIN overloaded: nothing was changed, try again later",
         Outcome::Refused(Refusal::NoSpace) => {
@@ -119,24 +119,26 @@ pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
             "TRYAGAIN this node is stopping: nothing was changed, use another node"
         }
         Outcome::Refused(Refusal::TooLarge) => {
-            "ERR the command is too large, more than an eighth of storage.ring_bytes or 16 MiB: nothing was changed"
+            "ERR the command is too large for a log entry (the limit is an eighth of storage.ring_bytes, \
+             and at most 16 MiB): nothing was changed"
         }
         Outcome::Refused(
             Refusal::NotLeader(_) | Refusal::NoSuchGroup | Refusal::NotVoter | Refusal::Change(_),
-        ) => "CLUSTERDOWN the key's range has no leader that can be reached: nothing was changed, try again",
+        ) => "CLUSTERDOWN cannot reach a leader for the key's range: nothing was changed, try again",
         Outcome::Answered(_) => unreachable!("answers are not refusals"),
     }
 }
 
-/// The error for an answer that only newer nodes understand.
+/// Returns the error text for an answer that this node cannot decode because a newer version produced it. For
+/// a write, the outcome is reported as unknown.
 pub(crate) fn unreadable_text(spec: &Spec) -> &'static str {
     match spec.flags.contains(&"write") || spec.name == "exec" {
         true => refusal_text(&Outcome::Unknown),
-        false => "ERR the answer is not in a format this node understands",
+        false => "ERR this node cannot decode the range's answer: check that all nodes run the same version",
     }
 }
 
-/// The error for a command that the state machine refused.
+/// Returns the error for a command that the state machine rejected.
 pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
     match failure {
         Failure::InvalidLifetime => invalid_expire(spec),
@@ -145,22 +147,27 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
         }
         Failure::AnswerTooLong if spec.name == "exec" => too_long().into(),
         Failure::TooMuch if spec.name == "exec" => format!("EXECABORT {failure}").into(),
-        // A step of a transaction that was applied by older rules.
+        // The command was a step of a `Command::Transaction`, the older format that takes effect even if its
+        // answers are too long.
         Failure::AnswerTooLong if spec.flags.contains(&"write") => {
-            "UNKNOWN the command was run, but the replies of its transaction are too long together: this one is lost".into()
+            "UNKNOWN the command was executed, but its reply was dropped because the transaction's replies \
+             exceed the size limit".into()
         }
         other => format!("ERR {other}").into(),
     }
 }
 
-/// The error for a lifetime that makes no sense.
+/// Returns the error for an expiry time that is out of range.
 pub(crate) fn invalid_expire(spec: &Spec) -> Refused {
     format!("ERR invalid expire time in '{}' command", spec.name).into()
 }
 
-/// The error for a transaction whose answers have more bytes than that.
+/// Returns the error for a transaction whose answers would exceed `EXEC_BYTES_MAX`.
 pub(crate) fn too_long() -> String {
-    format!("EXECABORT the replies would be longer than {EXEC_BYTES_MAX} bytes together: nothing was changed")
+    format!(
+        "EXECABORT the transaction's replies would exceed the limit of {EXEC_BYTES_MAX} bytes: nothing \
+         was changed"
+    )
 }
 
 fn value_of(answer: &Answer) -> Option<&[u8]> {
@@ -175,7 +182,7 @@ fn exists(answer: &Answer) -> bool {
 }
 
 impl Unit {
-    /// Milliseconds in this unit; seconds are rounded to the nearest.
+    /// Converts `milliseconds` to this unit, rounding to the nearest second if necessary.
     fn rounded(self, milliseconds: u64) -> i64 {
         let number = match self {
             Unit::Seconds => milliseconds.saturating_add(500) / 1000,

@@ -1,53 +1,54 @@
-//! What is known of a command without running it: arity, flags, where its keys are.
+//! The static description of a command: its arity, its flags and the positions of its keys.
 
 use super::codec::Arguments;
 
-/// See the module.
+/// The static description of one command, as COMMAND INFO reports it.
 pub(crate) struct Spec {
-    /// Lower case.
+    /// The command's name in lower case.
     pub(crate) name: &'static str,
-    /// Number of arguments, the name included; negative: at least so many.
+    /// The number of arguments, including the command's name. A negative value `-n` means at least `n`.
     pub(crate) arity: i64,
-    /// As COMMAND INFO names them.
+    /// The command's flags, with the names that COMMAND INFO uses.
     pub(crate) flags: &'static [&'static str],
-    /// Position of the first key, of the last (negative: from the end), and the step; all 0: no keys.
+    /// The index of the first key, the index of the last key, and the step between keys. A negative index
+    /// counts from the end. All three are 0 if the command has no keys.
     pub(crate) keys: (usize, i64, usize),
-    /// Group in the documentation.
+    /// The group under which COMMAND DOCS and the manual list the command.
     pub(crate) group: &'static str,
-    /// One line.
+    /// A one-line description for COMMAND DOCS and the manual.
     pub(crate) summary: &'static str,
-    /// Names and arity of its subcommands.
+    /// The name and the arity of each subcommand.
     pub(crate) subcommands: &'static [(&'static str, i64)],
 }
 
 impl Spec {
-    /// True if so many arguments (the name included) are possible.
+    /// Returns `true` if the command accepts this number of arguments, including its name.
     pub(crate) fn takes(&self, arguments: usize) -> bool {
         takes(self.arity, arguments)
     }
 
-    /// The keys of a call with so many arguments as its arity demands.
+    /// Returns the keys among `arguments`. The number of arguments must already have been checked.
     pub(crate) fn keys_of<'a>(&self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (first, last, step) = self.keys;
         let end = match usize::try_from(last) {
             Ok(0) => 0,
             Ok(last) => last + 1,
-            Err(_) => arguments.len(), // the last argument, or the one before it
+            Err(_) => arguments.len(), // The last key is the last or the second-to-last argument.
         };
-        let end = end.min(arguments.len()); // HELP names no key
+        let end = end.min(arguments.len()); // A HELP subcommand has no key.
         let arguments = *arguments;
         (first..end).step_by(step.max(1)).map(move |at| arguments.get(at))
     }
 
-    /// True if it reads or writes keys.
+    /// Returns `true` if the command reads or writes keys.
     pub(crate) fn is_about_data(&self) -> bool {
         self.keys.0 != 0 || self.flags.contains(&"readonly") || self.flags.contains(&"write")
     }
 
-    /// As ACL CAT names them.
+    /// Returns the command's ACL categories, with the names that ACL CAT uses.
     pub(crate) fn categories(&self) -> Vec<&'static str> {
         let of_group = match (self.group, self.name) {
-            _ if self.flags.is_empty() => None, // each subcommand has its own
+            _ if self.flags.is_empty() => None, // In Redis, only its subcommands have a category.
             (_, "command" | "wait") | ("cluster", _) => Some("connection"),
             ("generic", _) | (_, "dbsize" | "flushall" | "flushdb") => Some("keyspace"),
             ("transactions", _) => Some("transaction"),
@@ -69,13 +70,13 @@ impl Spec {
             .collect()
     }
 
-    /// True if it may be sent before authentication.
+    /// Returns `true` if an unauthenticated client may send the command.
     pub(crate) fn is_open(&self) -> bool {
         self.flags.contains(&"no_auth")
     }
 }
 
-/// All that Redis has.
+/// All ACL categories of Redis.
 pub(crate) const CATEGORIES: &[&str] = &[
     "keyspace",
     "read",
@@ -100,7 +101,7 @@ pub(crate) const CATEGORIES: &[&str] = &[
     "scripting",
 ];
 
-/// True if an arity allows so many arguments.
+/// Returns `true` if `arity` allows this number of arguments. A negative arity is a minimum.
 pub(crate) fn takes(arity: i64, arguments: usize) -> bool {
     let wanted = usize::try_from(arity.unsigned_abs()).unwrap_or(usize::MAX);
     if arity < 0 {

@@ -1,5 +1,5 @@
-//! What one command reads at a time, what a connection holds for a client that does not read, and what it does when there is no
-//! more room.
+//! Tests the gateway's memory limits: how much a command reads in one step, how much a connection holds for a
+//! client that does not read, and what happens at the limit.
 
 use super::*;
 use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, ROUNDS_MAX};
@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-/// The longest answer that one node takes from another.
+/// The size of the largest answer that one node can forward to another, in bytes.
 const FORWARDED_MAX: usize = transport_quic::limits::CALL_BYTES_MAX;
 
 fn set(key: &str, value: &str) -> String {
@@ -17,7 +17,7 @@ fn set(key: &str, value: &str) -> String {
     format!("*3\r\n$3\r\nSET\r\n${key_bytes}\r\n{key}\r\n${value_bytes}\r\n{value}\r\n")
 }
 
-/// A rig with `{t}0`, `{t}1` and so on, each a MiB of one letter.
+/// Returns a fixture with the keys `{t}0`, `{t}1` and so on. Each value is 1 MiB of `letter`.
 fn filled(keys: usize, letter: &str) -> Rig {
     let mut rig = Rig::new(RespOptions::default());
     fill(&mut rig, keys, letter);
@@ -92,7 +92,7 @@ fn keys_of_a_tag_are_of_one_moment_however_many_steps_it_takes() {
     }
     assert!(
         reply.contains("\r\nbbb") && !reply.contains("\r\naaa"),
-        "of two moments"
+        "the reply mixes old and new values"
     );
 
     rig.send(&mget(3));

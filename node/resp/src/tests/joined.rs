@@ -1,9 +1,10 @@
-//! Commands of a pipeline that wait for each other go to their range together, and reply as if each had gone alone.
+//! Tests that pipelined commands that must wait are joined into one request, and get the same replies as if
+//! they had been sent individually.
 
 use super::*;
 use crate::limits::JOINED_MAX;
 
-/// Everything is let go, one request after the other: the replies, and how many requests it took.
+/// Releases held requests one at a time until none is left. Returns the replies and the number of requests.
 fn release_all(rig: &mut Rig) -> (String, usize) {
     let (mut replies, mut requests) = (String::new(), 0);
     while !rig.service.held().is_empty() {
@@ -101,7 +102,7 @@ fn long_answers_are_not_joined() {
     assert!(replies.ends_with(":8\r\n"));
 }
 
-/// What is drawn is the same for the same seed.
+/// A pseudo-random number generator that produces the same sequence for the same seed.
 struct Draws(u64);
 
 impl Draws {

@@ -1,4 +1,4 @@
-//! What a client is told of the outcome of its request.
+//! Converts the outcome of a request into a response of the native protocol.
 
 use super::commands::Asked;
 use crate::kv::{self, Answer, Failure};
@@ -8,7 +8,8 @@ use flotilla_client::limits::RESPONSE_BYTES_MAX;
 use flotilla_client::protocol::{Reason, Rejection, Response, Row, Slice, Version, Versioned};
 use multiraft::Outcome;
 
-/// The response to a request that had this outcome.
+/// Returns the encoded response, in the protocol `version`, to a request of the kind `asked` that completed
+/// with `outcome`.
 pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes {
     let rejection = match outcome {
         Outcome::Answered(bytes) if matches!(asked, Asked::Meta) => {
@@ -16,7 +17,7 @@ pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes
         }
         Outcome::Answered(bytes) => match Answer::decode(bytes) {
             Some(answer) => return within_limit(answered(asked, &answer).encode_in(version), version),
-            // The entry was applied by a version that answers otherwise.
+            // A node of another version applied the entry, and this node cannot decode its answer.
             None => Rejection::Unknown,
         },
         Outcome::Refused(refusal) => refused(refusal),
@@ -25,7 +26,8 @@ pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes
     Response::Rejected(rejection).encode_in(version)
 }
 
-/// An older leader answers with more values at once than a client takes.
+/// Replaces `payload` with a rejection if it exceeds the client's size limit. This can happen because a
+/// leader of an older version returns more values at once than a client accepts.
 fn within_limit(payload: Bytes, version: Version) -> Bytes {
     match payload.len() > RESPONSE_BYTES_MAX {
         true => {
@@ -65,7 +67,10 @@ fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {
         (_, Answer::Failed(Failure::Expired)) => Response::Rejected(Rejection::Refused(Reason::TimedOut)),
         (_, Answer::Failed(failure)) => Response::Rejected(Rejection::BadRequest(failure.to_string())),
         (_, other) => {
-            tracing::error!(?other, "the state machine answered another question");
+            tracing::error!(
+                ?other,
+                "the state machine's answer does not match the type of the request"
+            );
             Response::Rejected(Rejection::Unknown)
         }
     }

@@ -1,5 +1,6 @@
-//! What the state machine is asked for a request that has been checked. Only commands and queries of the first rules are used, so
-//! the range's leader and replicas may be of any version.
+//! Translates validated native requests into commands and queries of the state machine.
+//!
+//! Only the base feature level is used, so the range's leader and replicas may run any version.
 
 use crate::kv::feature_level::BASE_LEVEL;
 use crate::kv::{
@@ -8,7 +9,7 @@ use crate::kv::{
 use bytes::Bytes;
 use flotilla_client::protocol::{Expect, Mark, Operation, Request, Slice};
 
-/// What was asked, as far as the answer needs it.
+/// The kind of a request, which determines how its answer is converted into a response.
 pub(super) enum Asked {
     Get,
     Put,
@@ -43,10 +44,10 @@ impl Asked {
     }
 }
 
-/// The key to route by, the encoded command or query, and what its answer is to.
+/// The routing key, the encoded command or query, and the kind of the request.
 pub(super) type Body<'a> = (Slice<'a>, Bytes, Asked);
 
-/// None: the request names no key.
+/// Translates a data request into a command or query. Returns `None` if the request names no key.
 pub(super) fn body<'a>(request: &Request<'a>) -> Option<Body<'a>> {
     if request.is_write() {
         return write(request);
@@ -134,7 +135,7 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
     Some((Slice(info.keys.routing_key()?), command.encode(), asked))
 }
 
-/// An encoded command as one that takes effect once.
+/// Wraps an encoded command with `mark`, so that it takes effect only once even if the client resends it.
 pub(super) fn once(mark: Mark, command: &[u8]) -> Bytes {
     let mark = kv::Mark {
         client: mark.client,
@@ -174,7 +175,9 @@ fn set<'a>(key: Slice<'a>, value: Slice<'a>, condition: Condition, ttl_ms: u64) 
     })
 }
 
-/// A counter that expires is made first, if there is none. So the sum can fail only where the first step did nothing.
+/// Returns the encoded command that adds `delta` to a counter. With a `ttl_ms`, this is a transaction that
+/// first creates the counter if it is missing. The addition can fail only if the key already existed, so a
+/// failed request changes nothing.
 fn increment(key: Slice<'_>, delta: i64, ttl_ms: Option<u64>) -> Bytes {
     let add = StringCommand::Add {
         key: to_kv(key),

@@ -1,4 +1,4 @@
-//! The gateway over a service of two in-memory ranges, split at `m`.
+//! Tests the native gateway against a service with two in-memory ranges, which are split at the key `m`.
 
 use super::*;
 use crate::kv::{Answer, Failure};
@@ -14,9 +14,9 @@ type Rows = BTreeMap<Bytes, Bytes>;
 #[derive(Default)]
 struct TwoRanges {
     states: Mutex<BTreeMap<GroupId, Rows>>,
-    /// Answered instead, when set.
+    /// If set, every request completes with this outcome instead of being executed.
     outcome: Mutex<Option<Outcome>>,
-    /// Kept instead of answered.
+    /// The tickets of the requests that were left unanswered because `keep` is set.
     kept: Mutex<Vec<Ticket>>,
     keep: bool,
 }
@@ -206,7 +206,7 @@ impl Gateway {
         receiver.try_recv().expect("answered at once")
     }
 
-    /// Asks and shows the response as text.
+    /// Sends a request, and returns the `Debug` representation of the response.
     fn ask(&self, request: Request<'_>) -> String {
         self.ask_in(Version::Two, request)
     }
@@ -569,7 +569,11 @@ fn newer_requests_are_checked_before_the_service() {
             once(1, &add.encode()),
             add.clone(),
         ] {
-            assert!(gateway.ask(request).contains("a time to live is from 1 ms"));
+            assert!(
+                gateway
+                    .ask(request)
+                    .contains("the time to live must be between 1 ms")
+            );
         }
     }
     assert!(
@@ -578,7 +582,7 @@ fn newer_requests_are_checked_before_the_service() {
                 key,
                 ttl_ms: Some(u64::MAX)
             })
-            .contains("from 0 ms")
+            .contains("between 0 ms")
     );
     let keys = vec![key, value];
     assert_eq!(

@@ -30,7 +30,7 @@ const keysOf = (span) => `${span.start || '(start)'} to ${span.end ?? '(end)'}`
 function bytesOf(key) {
   const utf8 = Array.from(new TextEncoder().encode(key), (byte) => String.fromCharCode(byte)).join('')
   return utf8.replace(/\\(x[0-9a-fA-F]{2}|[nrt\\])?/g, (_, code) => {
-    if (!code) throw new RangeError('A backslash begins \\xNN, \\n, \\r, \\t or \\\\')
+    if (!code) throw new RangeError('A backslash must start one of \\xNN, \\n, \\r, \\t or \\\\')
     return { n: '\n', r: '\r', t: '\t', '\\': '\\' }[code] ?? String.fromCharCode(parseInt(code.slice(1), 16))
   })
 }
@@ -42,9 +42,9 @@ function showHealth() {
   const stale = failure || (answered && silence > OLD)
   if (!stale && !answered) return
   const problems = cluster?.problems ?? []
-  const verdict = stale ? `No news from ${cluster ? `node ${cluster.node}` : 'the node'}`
-    : problems.length ? several(problems.length, 'problem') : 'All is well'
-  const why = [failure || 'It has not answered yet.', ...(answered ? [`All below is as of ${clock(answered)}.`] : [])]
+  const verdict = stale ? `No response from ${cluster ? `node ${cluster.node}` : 'the node'}`
+    : problems.length ? several(problems.length, 'problem') : 'No problems'
+  const why = [failure || 'The node has not responded yet.', ...(answered ? [`The data below is from ${clock(answered)}.`] : [])]
   document.body.dataset.state = stale ? 'stale' : problems.length ? 'wrong' : 'well'
   document.title = `${verdict} · Flotilla`
   write($('verdict'), verdict)
@@ -63,12 +63,12 @@ function showCounts() {
     ['Ranges', whole(counted.total)],
     trouble('No majority', counted.noMajority, 'bad'),
     trouble('No leader', counted.noLeader, 'bad'),
-    trouble('Short', counted.short, 'warn'),
+    trouble('Under-replicated', counted.short, 'warn'),
     trouble('At risk', counted.atRisk, 'warn'),
     ['Reads/s', rate(sum(ranges, (range) => range.reads))],
     ['Writes/s', rate(sum(ranges, (range) => range.writes))],
   ]
-  write($('who'), `cluster ${cluster.clusterId.slice(0, 8)}, as node ${cluster.node} sees it`)
+  write($('who'), `cluster ${cluster.clusterId.slice(0, 8)}, reported by node ${cluster.node}`)
   sync($('counts'), 'div', counts, place, (tile, [name, text, tone = '']) => {
     write(child(tile, 0, 'dt'), name)
     write(child(tile, 1, 'dd'), text)
@@ -105,7 +105,7 @@ function stateOf({ live, stats, member }) {
 function notesOf({ stats }) {
   if (!stats) return ['']
   const refused = Object.entries(stats.refused).map(([why, count]) => (why === 'unknown' ? `${several(count, 'request')} with an unknown outcome` : `${whole(count)} refused: ${why}`))
-  const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} barred`, ...refused,
+  const notes = [...stats.failedChecks, stats.unfit, stats.barred && `${several(stats.barred, 'replica')} quarantined (barred)`, ...refused,
     stats.rangesNeedingIt && `must not stop: needed by ${several(stats.rangesNeedingIt, 'group')}`]
   return [notes.filter(Boolean).join('; '), 'warn', `${stats.version} ${stats.commit}`.replace(' unknown', '')]
 }
@@ -125,9 +125,9 @@ const NODES = [
   measure('Memory', (stats) => stats.memoryBytes / stats.memoryLimitBytes, percent, { warn: 0.8, bad: 0.9, more: (stats) => size(stats.memoryBytes) }),
   measure('Disk', (stats) => 1 - stats.diskFreeBytes / stats.diskBytes, percent, { warn: 0.85, bad: 0.95, more: (stats) => `${size(stats.diskFreeBytes)} free` }),
   measure('Log', (stats) => stats.logUsedBytes / stats.logBytes, percent, { warn: 0.75, bad: 0.9, more: (stats) => size(stats.logUsedBytes) }),
-  measure('Behind', lagOf, whole, { floor: 1000, ofOthers: true }),
-  measure('Clock off', (stats) => Math.abs(stats.clockAheadSeconds), latency, { warn: 0.25 }),
-  measure('Cert. ends', (stats) => (cluster.now - endOf(stats)) / 1000, (past) => (past > 0 ? 'ended' : duration(-past)), { warn: -30 * DAY, bad: -7 * DAY }),
+  measure('Lag', lagOf, whole, { floor: 1000, ofOthers: true }),
+  measure('Clock offset', (stats) => Math.abs(stats.clockAheadSeconds), latency, { warn: 0.25 }),
+  measure('Cert. expiry', (stats) => (cluster.now - endOf(stats)) / 1000, (past) => (past > 0 ? 'expired' : duration(-past)), { warn: -30 * DAY, bad: -7 * DAY }),
   { name: 'Notes, version', kind: 'words', cell: notesOf },
 ]
 
@@ -185,7 +185,7 @@ function search(text) {
   try {
     const holder = ranges[locate(text)], named = ranges.find((range) => String(range.id) === text)
     const found = ranges.filter((range) => range === holder || range === named)
-    return [found, `${named ? `Range ${text} has this id. ` : ''}Range ${holder.id} holds this key.`]
+    return [found, `${named ? `Range ${text} has this ID. ` : ''}Range ${holder.id} holds this key.`]
   } catch (error) {
     return [[], error.message]
   }
@@ -294,7 +294,7 @@ function showHeat() {
   }
   Object.assign($('heat'), { width: SLOTS, height: image.height }).getContext('2d').putImageData(image, 0, 0)
   write($('most'), UNITS[what](most))
-  write($('hottest'), most ? `Most in ${keysOf(rows[totals.indexOf(Math.max(...totals))])}` : 'None in this time')
+  write($('hottest'), most ? `Highest load: ${keysOf(rows[totals.indexOf(Math.max(...totals))])}` : 'No activity in this period')
   showAxes()
   showTip()
 }
@@ -320,8 +320,8 @@ function showTip() {
   $('tip').hidden = $('cursor').hidden = !row
   if (!row) return
   const column = heat.columns.find(({ at }) => slotOf(at) === cursor.slot), count = heat.rows.length
-  const values = column ? [clock(column.at), ...Object.entries(UNITS).map(([what, words]) => words(column[what][cursor.row]))] : ['Nothing is known of this time']
-  write($('tip'), [row.ranges > 1 ? `${row.ranges} ranges, from range ${row.first}` : `Range ${row.first}`, keysOf(row), ...values].join('\n'))
+  const values = column ? [clock(column.at), ...Object.entries(UNITS).map(([what, words]) => words(column[what][cursor.row]))] : ['No data for this time']
+  write($('tip'), [row.ranges > 1 ? `${row.ranges} ranges, starting with range ${row.first}` : `Range ${row.first}`, keysOf(row), ...values].join('\n'))
   Object.assign($('cursor').style, { left: share(cursor.slot, SLOTS), top: share(cursor.row, count), width: share(1, SLOTS), height: share(1, count) })
   // On the side of the cell where there is more room.
   const sides = (at, all) => (at < all / 2 ? [share(at + 1, all), 'auto'] : ['auto', share(all - at, all)])
@@ -352,19 +352,19 @@ function steer(event) {
 
 const TONES = { running: 'worst', failed: 'bad', cancelled: 'dim', done: 'dim' }
 const OPERATIONS = [
-  { name: 'Id', kind: 'number', cell: (operation) => [operation.id] },
-  { name: 'What', cell: (operation) => [operation.kind] },
+  { name: 'ID', kind: 'number', cell: (operation) => [operation.id] },
+  { name: 'Type', cell: (operation) => [operation.kind] },
   { name: 'Range', kind: 'number', cell: (operation) => [operation.range] },
   { name: 'Node', kind: 'number', cell: (operation) => [operation.node || null] },
-  { name: 'Begun', kind: 'number', cell: ({ begun }) => [`${duration((cluster.now - begun) / 1000)} ago`] },
-  { name: 'Took', kind: 'number', cell: ({ state, begun, changed }) => [duration(((state === 'running' ? cluster.now : changed) - begun) / 1000)] },
+  { name: 'Started', kind: 'number', cell: ({ begun }) => [`${duration((cluster.now - begun) / 1000)} ago`] },
+  { name: 'Duration', kind: 'number', cell: ({ state, begun, changed }) => [duration(((state === 'running' ? cluster.now : changed) - begun) / 1000)] },
   { name: 'State', kind: 'words', cell: ({ state, step }) => [state, TONES[state], step === state ? '' : step] },
-  { name: 'Why', kind: 'words', cell: ({ reason, inputs }) => [reason, '', inputs] },
+  { name: 'Reason', kind: 'words', cell: ({ reason, inputs }) => [reason, '', inputs] },
 ]
 
 function showOperations() {
   const { operations } = cluster, running = operations.filter(({ state }) => state === 'running').length
-  write($('running'), `${running || 'None'} under way${operations.length > running ? `; the last ${operations.length - running} that ended` : ''}`)
+  write($('running'), `${running || 'None'} running${operations.length > running ? `; ${operations.length - running} recently finished` : ''}`)
   $('operations').parentNode.hidden = !operations.length
   sync($('operations').tBodies[0], 'tr', operations, ({ id }) => id, (row, operation) => fillRow(row, OPERATIONS, operation))
 }
@@ -372,10 +372,10 @@ function showOperations() {
 // ---- Asking
 
 async function get(path) {
-  const gone = () => Promise.reject(new Error('It does not answer.'))
+  const gone = () => Promise.reject(new Error('The node does not respond.'))
   const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(2 * OLD) }).catch(gone)
   const text = await answer.text().catch(gone)
-  if (!answer.ok) throw new Error(`It answers ${answer.status}: ${text.trim()}`)
+  if (!answer.ok) throw new Error(`The node returned HTTP ${answer.status}: ${text.trim()}`)
   return JSON.parse(text)
 }
 

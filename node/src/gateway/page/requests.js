@@ -71,7 +71,7 @@ const longestStage = ({ stages }) => stages.toSorted((a, b) => b[1] - a[1]).at(0
 const stageText = ([name, micros]) => `${name} ${latency(micros / 1e6)}`
 const SLOW_REQUESTS = [
   { name: 'Age', kind: 'number', cell: (request) => [duration(request.age / 1000)] },
-  { name: 'Took', kind: 'number', cell: (request) => [latency(request.micros / 1e6)] },
+  { name: 'Duration', kind: 'number', cell: (request) => [latency(request.micros / 1e6)] },
   { name: 'Command', cell: (request) => [request.command] },
   { name: 'Outcome', cell: ({ outcome }) => [outcome, outcome === 'ok' ? 'dim' : 'warn'] },
   { name: 'Range', kind: 'number', cell: (request) => [request.range] },
@@ -97,12 +97,12 @@ export function showRequests({ curves, showsKeys, keyedPerSecond, hotKeys, slow 
 
   const keys = hotKeys.map((key) => ({ ...key, share: (key.reads + key.writes) / keyedPerSecond }))
   showTable('hot-keys', HOT_KEYS, keys, (key) => key.hash)
-  const hotNote = keys.length ? 'Estimated from samples of the last 10 s' : 'No key stands out'
+  const hotNote = keys.length ? 'Estimated from samples of the last 10 s' : 'No hot keys'
   write($('hot-keys-note'), showsKeys ? hotNote : 'Keys are hidden because log.keys is false')
 
   const requests = slow.map((request) => ({ ...request, age: now - request.at }))
   showTable('slow', SLOW_REQUESTS, requests, (request) => `${request.node} ${request.id}`)
-  write($('slow-note'), requests.length ? 'The latest that took longer than log.slow' : 'None took longer than log.slow')
+  write($('slow-note'), requests.length ? 'Recent requests that took longer than log.slow' : 'No request took longer than log.slow')
 }
 
 head('hot-keys', HOT_KEYS)
