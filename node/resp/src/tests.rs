@@ -575,7 +575,7 @@ fn client_reply_off_and_skip_silence_replies() {
 #[test]
 fn after_a_database_that_there_is_not_nothing_is_done_in_this_one() {
     let mut rig = Rig::new(RespOptions::default());
-    let refused = "-ERR this connection selected a database that does not exist";
+    let refused = "-ERR this connection chose another database than 0";
     assert_eq!(rig.send("SELECT 1\n"), "-ERR DB index is out of range\r\n");
     for command in ["SET a 1", "GET a", "DBSIZE", "MGET a b", "OBJECT ENCODING a"] {
         assert!(

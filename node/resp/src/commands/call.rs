@@ -25,8 +25,9 @@ use std::sync::Arc;
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
+/// The error for a command on keys after a failed SELECT. `tests/released` pins this text.
 const NO_DATABASE: &str =
-    "ERR this connection selected a database that does not exist: run SELECT 0 before using keys";
+    "ERR this connection chose another database than 0, and there is none: nothing is done until SELECT 0";
 /// The maximum number of bytes of a key that an error message shows.
 const SHOWN_KEY_MAX: usize = 64;
 
