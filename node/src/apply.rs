@@ -1,6 +1,14 @@
-//! The replicated state machine of this node's worker: the key-value machine, and the meta group's, over the store's
-//! state. It adds to them what they do not know: which keys a group serves, and what the metrics and the expiry of keys
-//! (`ranges/upkeep.rs`) want to know.
+//! The replicated state machine that each worker of this node runs.
+//!
+//! [`Machine`] connects the key-value state machine (`flotilla_kv`) and that of the meta group
+//! (`flotilla_meta`) to the rows in the store. It adds what those crates do not know: which keys each group
+//! serves, and which time a leader gives its entries. It also publishes the figures that the metrics and the
+//! expiry of keys (`ranges/upkeep.rs`) need.
+//!
+//! Consecutive ordinary entries are applied as one batch (`batch.rs`). An entry of a split, a merge, an audit
+//! or a clock repair concerns the whole range, so the batch before it is finished first, and its own
+//! submodule then applies it. Before any of this, `cached.rs` loads the rows that the entries need, so that
+//! the worker rarely waits for the disk.
 
 use crate::kv::clock_repair::Repairs;
 use crate::kv::pending::PendingWrites;
@@ -55,33 +63,34 @@ pub struct Machine {
     node: NodeId,
     state: WorkerState,
     groups: BTreeMap<GroupId, Local>,
-    /// Who was split off in the last `apply`.
+    /// The child replicas that splits created during the last `apply`.
     born: Vec<SplitChild>,
     watch: Watch,
-    /// When the turn began.
+    /// The time at which the worker's current turn began.
     now: Instant,
-    /// See `WallClock::ahead`; None: nobody asked in this turn.
+    /// The result of `WallClock::ahead`, cached for the current turn. `None` until it is first needed.
     wall_ahead: Option<i64>,
 }
 
-/// Where a machine reports what it does. It changes no answer.
+/// The shared handles through which a state machine reports to the rest of the node. Reporting does not
+/// affect any answer.
 #[derive(Clone)]
 pub struct Watch {
-    /// Counts and times.
+    /// The node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Where the time of writes goes.
+    /// The tracer that measures the time that writes spend in each stage.
     pub trace: Arc<WriteTrace>,
-    /// When keys expire.
+    /// The clock and the next expiry time of each group.
     pub expiries: Arc<Expiries>,
-    /// What this node knows of them.
+    /// This node's view of all ranges.
     pub view: View,
-    /// How much they are used.
+    /// The size and request counters of each range.
     pub loads: Arc<Loads>,
-    /// Whether their replicas are the same.
+    /// The results of the audits that compare a range's replicas.
     pub audits: Arc<Audits>,
 }
 
-/// One group, besides its rows.
+/// The in-memory state of one group's replica, apart from its rows.
 struct Local {
     range: RangeDescriptor,
     clock: Stamp,
@@ -90,24 +99,25 @@ struct Local {
     repairs: Repairs,
     is_repairing: Arc<AtomicBool>,
     load: Arc<Counted>,
-    /// Of a key with its value, on average.
+    /// The average size of a key with its value, in bytes.
     row_bytes: u64,
-    /// The one that began last.
+    /// The state of the most recently started audit.
     audit: Option<Box<Audit>>,
-    /// The one that ended last.
+    /// The ID and the result of the most recently completed audit.
     audited: Option<(u64, Audited)>,
     is_barred: bool,
-    /// It serves no key: its left neighbour is about to have them.
+    /// Set while the range is frozen for a merge into its left neighbour. A frozen range serves no keys.
     frozen: Option<Frozen>,
     /// The keys of the entries that reads have tried to overtake. `None` once those entries are applied.
     pending: Option<Box<PendingWrites>>,
 }
 
-/// The time of each group on this node, and when its next key may expire, for `ranges/upkeep.rs`, which proposes stamps.
+/// The time of each group on this node, and when its next key may expire. `ranges/upkeep.rs` reads this to
+/// decide when to propose a timestamp.
 #[derive(Default)]
 pub struct Expiries {
     groups: Mutex<BTreeMap<GroupId, Timed>>,
-    /// What the node's clock shows.
+    /// The node's wall clock, smoothed so that it does not jump.
     pub wall: WallClock,
 }
 
@@ -119,12 +129,12 @@ struct Timed {
     pace: Arc<Mutex<RangeClock>>,
 }
 
-/// No key of the group has a deadline.
+/// The expiry time that means that no key of the group has a deadline.
 const NEVER: u64 = u64::MAX;
 
 impl Expiries {
-    /// Starts the node's clock, which runs at the speed of real time from now on. In a cluster of several `nodes` it
-    /// is doubtful until `pace/confirmation.rs` has compared it with the others.
+    /// Starts the node's clock, which then runs at the speed of real time. In a cluster of several `nodes`,
+    /// the clock is unconfirmed until `range_clock/confirmation.rs` has compared it with the others.
     pub fn begin(clock: &impl Clock, nodes: usize) -> Arc<Expiries> {
         let expiries = Expiries::default();
         if nodes > 1 {
@@ -134,7 +144,8 @@ impl Expiries {
         Arc::new(expiries)
     }
 
-    /// What this node takes for the time, in milliseconds since 1970, whatever its wall clock was set to lately.
+    /// Returns this node's time in milliseconds since 1970. It does not follow sudden changes of the system
+    /// clock.
     pub fn time(&self, clock: HostClock) -> u64 {
         let now = clock.now();
         self.wall.time(now, clock.stamp()).0
@@ -144,7 +155,7 @@ impl Expiries {
     pub fn range_ahead_ms(&self, group: GroupId, now: Instant, shown: Stamp) -> i64 {
         let (timed, ahead) = (self.of(group), self.wall.ahead(now, shown));
         let is_free = timed.next.load(Ordering::Relaxed) == NEVER;
-        // On a copy, because no stamp is given.
+        // Use a copy of the range clock, because `stamp` changes it and no timestamp is issued here.
         let time = { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), is_free);
         shown_ahead(now, time) - ahead
     }
@@ -162,12 +173,13 @@ impl Expiries {
         clocks.get(clocks.len() / 2).map(|clock| shown_ahead(now, *clock))
     }
 
-    /// Groups in which a key may have expired, if they are led here, while the system's wall clock shows `shown`.
+    /// Returns the groups in which a key may have expired, assuming that this node leads them. `shown` is the
+    /// current reading of the system clock.
     pub fn due(&self, now: Instant, shown: Stamp) -> Vec<GroupId> {
         let ahead = self.wall.ahead(now, shown);
         let is_due = |timed: &Timed| {
             let next = timed.next.load(Ordering::Relaxed);
-            // On a copy: only who leads gives stamps.
+            // Use a copy of the range clock, because only the leader may issue timestamps.
             next != NEVER && next <= { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), false).0
         };
         let groups = lock(&self.groups);
@@ -190,7 +202,8 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Machine {
-    /// A machine over this state, in which a restart found these groups; they are opened one by one.
+    /// Creates a state machine on top of `state`. `found` lists the groups that were restored from disk,
+    /// which the worker opens later, one by one.
     pub fn new(node: NodeId, state: WorkerState, found: &[RestoredGroup], watch: Watch) -> Machine {
         for found in found {
             watch.view.settle(found.group, state.worker());
@@ -206,7 +219,7 @@ impl Machine {
         }
     }
 
-    /// Applies entries whose stamps are plain times, and none of which repairs the clock.
+    /// Applies entries that contain no clock repair, and whose timestamps no longer carry a repair count.
     fn apply_entries(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let since = std::time::Instant::now();
         let local = self
@@ -241,7 +254,7 @@ impl Machine {
                 left = rest;
             }
         }
-        // The members of a frozen range change while its generation stays.
+        // A frozen range keeps its generation when its membership changes, so check for that separately.
         let is_membership = |entry: &Entry| matches!(entry.payload, Payload::Membership(_));
         let has_other_members = local.frozen.is_some() && entries.iter().any(is_membership);
         if local.range.generation != generation || has_other_members {
@@ -343,7 +356,7 @@ impl StateMachine for Machine {
             return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
         }
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
-        // A frozen range may have deadlines, though none is due.
+        // A frozen range publishes no expiry time, but its keys may still have deadlines.
         let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
         local
             .repairs
@@ -487,7 +500,7 @@ impl Local {
         batch::evaluate(group, rows, query, self.repairs.time(stamp), self.range.span())
     }
 
-    /// Applies entries that split nothing.
+    /// Applies a run of ordinary entries, which contains no split, merge or audit.
     fn apply(&mut self, state: &mut WorkerState, entries: &[Entry], answers: &mut Vec<Bytes>) {
         if self.frozen.is_some() {
             return self.apply_frozen(state, entries, answers);
@@ -528,7 +541,7 @@ impl Local {
         }
     }
 
-    /// The time, by the last of these entries that tells it.
+    /// Updates the range clock with the last nonzero timestamp in `entries`, and returns a copy of the clock.
     fn heard(&self, entries: &[Entry], now: Instant) -> RangeClock {
         let stamp = entries.iter().rev().find_map(|entry| match entry.payload {
             Payload::Command(stamp, _) | Payload::Noop(stamp) => (stamp.0 > 0).then_some(stamp),
@@ -543,7 +556,7 @@ impl Local {
 
     fn publish(&mut self, range_stats: RangeStats) {
         let next = match self.repairs.is_unfinished() {
-            true => 0, // due at once, so that the leader proposes the next step
+            true => 0, // Due immediately, so that the leader proposes the repair's next step.
             false => range_stats.next_expiry.unwrap_or(NEVER),
         };
         self.expiry.store(next, Ordering::Relaxed);
@@ -552,7 +565,8 @@ impl Local {
     }
 }
 
-/// An entry that is not for the rows alone: what comes before it is written first.
+/// Returns `true` for an entry of a split, an audit or a merge. Such an entry concerns the whole range, so
+/// the batch of entries before it must be finished first.
 fn is_of_the_range(entry: &Entry) -> bool {
     splits::ordered(entry).is_some() || audits::ordered(entry).is_some() || merges::ordered(entry).is_some()
 }
@@ -612,7 +626,7 @@ impl kv::State for Rows<'_> {
     }
 }
 
-/// The first key between these bounds, and the first one behind them.
+/// Converts scan bounds to an inclusive start key and an optional exclusive end key.
 fn borders(start: Bound<&[u8]>, end: Bound<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>) {
     let start = match start {
         Bound::Included(key) => key.to_vec(),
@@ -627,7 +641,7 @@ fn borders(start: Bound<&[u8]>, end: Bound<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>)
     (start, end)
 }
 
-/// The first key after this one.
+/// Returns the smallest key that is greater than `key`.
 fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -1,5 +1,7 @@
-//! The decoders of this crate as functions of bytes. Each says whether it took the bytes for what they should be,
-//! and panics when a promise is broken. For fuzzers, and for the tests that replay what they found.
+//! Fuzz targets for the node's decoders.
+//!
+//! Each target takes arbitrary bytes, returns `true` if it could decode them, and panics if an invariant is
+//! violated. Fuzzers call them, and so do the tests that replay the inputs that fuzzers found.
 
 use crate::kv::answer::Page;
 use crate::kv::clock_repair::{Repair, Repairs};
@@ -29,7 +31,7 @@ pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};
 #[derive(Debug)]
 pub struct RecoveryFiles;
 
-/// A command of the log.
+/// Decodes a command, and checks that it survives a round trip through its encoding.
 pub fn command(data: &[u8]) -> bool {
     let Ok(command) = Command::decode(data) else {
         return false;
@@ -43,7 +45,8 @@ pub fn command(data: &[u8]) -> bool {
     true
 }
 
-/// A command of the log, applied twice to a state with a few keys: whatever it is, there is an answer.
+/// Applies `data` twice as a command to a state with a few keys, and checks that any input yields a valid
+/// answer.
 pub fn apply(data: &[u8]) -> bool {
     let mut rows = rows();
     let answers: Vec<Answer> = [1_000, 2_000]
@@ -58,7 +61,7 @@ pub fn apply(data: &[u8]) -> bool {
     answers[0] != Answer::Failed(Failure::Undecodable)
 }
 
-/// A repair of a range's clock, applied to a state with a few keys.
+/// Decodes a clock repair, and applies it to a state with a few keys.
 pub fn clock_repair(data: &[u8]) -> bool {
     let Some(repair) = Repair::decode(data) else {
         return false;
@@ -71,7 +74,7 @@ pub fn clock_repair(data: &[u8]) -> bool {
     true
 }
 
-/// Repairs that set a clock back and forward.
+/// Returns seed inputs with repairs that set a clock backward and forward.
 pub fn clock_repair_seeds() -> Vec<Vec<u8>> {
     let seed = |(shift_ms, time)| Repair { shift_ms, time }.encode().to_vec();
     [(-600, 400), (1_700_000_000_000, 1_700_000_001_000)]
@@ -79,7 +82,8 @@ pub fn clock_repair_seeds() -> Vec<Vec<u8>> {
         .into()
 }
 
-/// A query, evaluated on a state with a few keys.
+/// Evaluates `data` as a query on a state with a few keys, and checks that a valid query survives a round
+/// trip.
 pub fn query(data: &[u8]) -> bool {
     if let Queried::Answer(answer) = evaluate(&rows(), data, Stamp(1_500)) {
         Answer::decode(answer).expect("a query answers with an answer");
@@ -104,7 +108,8 @@ pub fn query(data: &[u8]) -> bool {
     true
 }
 
-/// An answer. Answers have one form only.
+/// Decodes an answer, and checks that it encodes to the same bytes, because every answer has only one
+/// encoding.
 pub fn answer(data: &[u8]) -> bool {
     let Some(answer) = Answer::decode(Bytes::copy_from_slice(data)) else {
         return false;
@@ -113,7 +118,7 @@ pub fn answer(data: &[u8]) -> bool {
     true
 }
 
-/// A descriptor of a range.
+/// Decodes a range descriptor, and checks that it survives a round trip through its encoding.
 pub fn descriptor(data: &[u8]) -> bool {
     let Ok(descriptor) = RangeDescriptor::decode(&Bytes::copy_from_slice(data)) else {
         return false;
@@ -127,7 +132,7 @@ pub fn descriptor(data: &[u8]) -> bool {
     true
 }
 
-/// A state: text, a number, a key with a deadline.
+/// Returns a state that holds a string, an integer and a key with a deadline.
 fn rows() -> BTreeMap<Bytes, Bytes> {
     let mut rows = BTreeMap::new();
     let mut applier = Applier::begin(&mut rows);
@@ -155,7 +160,7 @@ fn set<'a>(key: &'a [u8], value: &'a [u8], milliseconds: i64) -> Command<'a> {
     })
 }
 
-/// Commands: one of each kind.
+/// Returns seed inputs with a command of each kind.
 pub fn command_seeds() -> Vec<Vec<u8>> {
     let (key, value, bytes_max) = (Slice(b"key"), Slice(b"val\x00ue"), 1 << 20);
     let compare = |expect, value| {
@@ -292,7 +297,7 @@ fn once() -> Command<'static> {
 /// An encoded `StringCommand::Add`.
 const ADD: &[u8] = &[1, 6, 1, b'n', 6];
 
-/// Steps of both kinds behind a watched key.
+/// Returns a transaction with one watched key, one write and one read.
 fn transaction(version: Option<u64>) -> Command<'static> {
     const GET: &[u8] = &[1, 0, 1, b'n'];
     Command::Transaction {
@@ -312,7 +317,7 @@ fn exec(bytes_max: u64) -> Command<'static> {
     }
 }
 
-/// Queries: one of each kind.
+/// Returns seed inputs with a query of each kind.
 pub fn query_seeds() -> Vec<Vec<u8>> {
     let (key, keys) = (Slice(b"key"), vec![Slice(b"key"), Slice(b"soon")]);
     let queries = vec![
@@ -361,7 +366,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
     queries.map(|query| query.to_vec()).collect()
 }
 
-/// Answers: one of each kind.
+/// Returns seed inputs with an answer of each kind.
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     let value = Bytes::from_static(b"value");
     let record = |deadline| {
@@ -398,7 +403,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Descriptors.
+/// Returns a seed input with one range descriptor.
 pub fn descriptor_seeds() -> Vec<Vec<u8>> {
     let descriptor = RangeDescriptor {
         group: GroupId(7),

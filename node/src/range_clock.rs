@@ -1,18 +1,21 @@
-//! How time passes for keys that expire: at the speed of real time, whatever becomes of wall clocks.
+//! Keeps the time by which keys expire running at the speed of real time, even if wall clocks jump or
+//! disagree.
 //!
-//! A deadline is compared with the group clock, the largest stamp applied, and leaders give the stamps. If they gave what their
-//! wall clocks show, a clock that is set forward would end keys early, and one that is set back would keep them until it has
-//! caught up; so would the change from one leader to another whose clock differs. Instead a group's time goes on from where it
-//! is, at the speed of the monotonic clock. Where it is wrong, it comes right slowly: by a hundredth of the time that passes. So
-//! a time to live is wrong by 1 in 100 at most, and deadlines that were given as dates come right in the end.
+//! A deadline is compared with the group clock, which is the largest applied timestamp, and the leader
+//! assigns the timestamps. If the leader used its wall clock, setting that clock forward would expire keys
+//! early, and setting it back would keep keys alive until it caught up. A change to a leader with a different
+//! clock would do the same. Instead, a group's time continues from its current value at the speed of the
+//! monotonic clock. An error is corrected gradually, by 1% of the elapsed time. A time to live is therefore
+//! wrong by at most 1%, and deadlines that were given as dates eventually become accurate.
 //!
-//! A new leader knows the group's time by the entries that it applied. Where that differs from its own clock, the last entry may
-//! be old, or the clock of the leader before was wrong. The clocks of the other nodes, which it knows (`cluster/clocks.rs`), tell
-//! which.
+//! A new leader learns the group's time from the entries that it has applied. If that time differs from its
+//! own clock, either the last entry is old, or the previous leader's clock was wrong. The leader tells these
+//! cases apart by comparing the time with the clocks of the other nodes (`cluster/clocks.rs`).
 //!
-//! After a start, no group's time jumps to the node's clock before other nodes have confirmed it (`pace/confirmation.rs`).
+//! After a node starts, no group's time jumps to that node's clock until other nodes have confirmed it
+//! (`range_clock/confirmation.rs`).
 //!
-//! All times are milliseconds, and a clock is known by how far it is ahead of the host's monotonic one.
+//! All times are in milliseconds. A clock is represented by its offset from the host's monotonic clock.
 
 pub mod confirmation;
 
@@ -21,20 +24,22 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A clock comes right by one part in so many of the time that passes.
+/// The slew rate: a clock is corrected by at most 1 ms for every `SLEW` ms of elapsed time.
 const SLEW: i64 = 100;
-/// A follower hears its leader's clock by the entries that it applies: up to so much late.
+/// The largest expected delay, in milliseconds, between a leader stamping an entry and a follower applying
+/// it.
 const LATE_MAX: i64 = 1000;
-/// How well the clocks of other nodes are known.
+/// The assumed error of this node's measurements of other nodes' clocks, in milliseconds.
 const ERROR_MAX: i64 = 250;
-/// A time that is further behind is set right at once: clients that repeat their writes bear less than a day.
+/// The lag in milliseconds beyond which a range's time is corrected in one jump. Retried writes tolerate a
+/// lag of less than a day, because their answers are stored for at most that long.
 const BEHIND_MAX: i64 = 20 * 3_600_000;
 
-/// A clock that goes at the speed of the monotonic one, but for what it must be corrected by.
+/// A clock that runs at the speed of the monotonic clock, apart from gradual corrections.
 #[derive(Clone, Copy, Debug)]
 struct Steady {
     ahead: i64,
-    /// It was corrected last.
+    /// The monotonic time of the last correction, in milliseconds.
     since: i64,
 }
 
@@ -52,7 +57,8 @@ fn millis(now: Instant) -> i64 {
     i64::try_from(now.0 / 1_000_000).expect("millions of years of uptime")
 }
 
-/// How far a clock is ahead of the monotonic one that shows this now.
+/// Returns the offset from the monotonic clock, in milliseconds, of a clock that reads `shown` at the instant
+/// `now`.
 pub fn shown_ahead(now: Instant, shown: Stamp) -> i64 {
     signed(shown) - millis(now)
 }
@@ -61,7 +67,7 @@ fn signed(stamp: Stamp) -> i64 {
     i64::try_from(stamp.0).unwrap_or(i64::MAX / 2)
 }
 
-/// The wall clock of this node, as its keys see it, and what is known of the others'.
+/// This node's smoothed wall clock, which is used for key expiry, and the measured clocks of the other nodes.
 #[derive(Debug, Default)]
 pub struct WallClock {
     known: Mutex<Known>,
@@ -91,7 +97,8 @@ impl WallClock {
         self.is_doubtful.load(Ordering::Acquire)
     }
 
-    /// How far it is ahead of the monotonic clock, which says `now`, while the system's wall clock shows `shown`.
+    /// Returns the offset of this clock from the monotonic clock at `now`, after slewing it towards the
+    /// system clock's reading `shown`.
     pub fn ahead(&self, now: Instant, shown: Stamp) -> i64 {
         let (shown, since) = (shown_ahead(now, shown), millis(now));
         let mut known = self.lock();
@@ -100,12 +107,14 @@ impl WallClock {
         ours.ahead
     }
 
-    /// The same as a time.
+    /// Returns this clock's time at `now` in milliseconds since 1970, after slewing it towards the system
+    /// clock's reading `shown`.
     pub fn time(&self, now: Instant, shown: Stamp) -> Stamp {
         Stamp((millis(now) + self.ahead(now, shown)).max(0).unsigned_abs())
     }
 
-    /// Most nodes go by a clock that is so far ahead of the monotonic one: this one does, too, if it is further than `most` from it.
+    /// Adopts the clock offset `theirs`, which was derived from the cluster's clocks, if this clock differs
+    /// from it by more than `most` milliseconds.
     pub fn believe(&self, now: Instant, theirs: i64, most: i64) {
         let since = millis(now);
         let mut known = self.lock();
@@ -114,13 +123,17 @@ impl WallClock {
         }
     }
 
-    /// Another node gave this time to its ranges then. That is not what its wall clock shows, if it was set lately: one that is wrong by
-    /// seconds could pass for the source of a time that was only heard of late.
+    /// Records that `node` used the time `time` for its ranges at the instant `then`.
+    ///
+    /// That time differs from the node's system clock if that clock was changed recently. The system clock is
+    /// not used here, because one that is wrong by seconds could be mistaken for the source of a timestamp
+    /// that merely arrived late.
     pub fn hear(&self, node: NodeId, then: Instant, time: Stamp) {
         self.lock().others.insert(node, shown_ahead(then, time));
     }
 
-    /// The clock by which a time goes that was heard of through the log: this node's, or another one's.
+    /// Returns the offset of a known clock that could have produced the time `heard`, which was learned from
+    /// the log. This node's clock `ours` is preferred to those of other nodes.
     fn source(&self, ours: i64, heard: i64) -> Option<i64> {
         let known = self.lock();
         let clocks = std::iter::once(ours).chain(known.others.values().copied());
@@ -133,41 +146,47 @@ impl WallClock {
     }
 }
 
-/// Entries of other leaders that came on time, by a time that has gone at the speed of real time since the first of them.
+/// A series of entries from other leaders that arrived promptly, and whose timestamps have advanced at the
+/// speed of real time since the first one.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     first: Steady,
-    /// The last moment at which one came, and how many there were. What comes within `LATE_MAX` is one.
+    /// The monotonic time at which the last counted entry arrived. Entries within `LATE_MAX` of it count only
+    /// once in `moments`.
     last: i64,
     moments: u32,
 }
 
 impl Heard {
-    /// Somebody has given this time lately. Two moments do not show that: a start replays the log, and its end comes once a majority is
-    /// there, both as late as the cluster was down.
+    /// Returns `true` if the entries show that a running leader recently used this time.
+    ///
+    /// Two arrivals do not prove that. After a restart, the log is replayed at once and its tail commits when
+    /// a majority is back, and both lag by the cluster's downtime.
     fn is_live(&self) -> bool {
         self.moments >= 3 && self.last - self.first.since >= 3 * LATE_MAX
     }
 }
 
-/// The time of one group, as this node knows it.
+/// This node's estimate of the current time of one group.
 #[derive(Clone, Copy, Debug)]
 pub struct RangeClock {
-    /// The largest stamp applied.
+    /// The largest applied timestamp.
     clock: i64,
     time: Steady,
-    /// None: no entry of another leader was applied.
+    /// The current series of entries from other leaders, or `None` if no such entry was applied.
     heard: Option<Heard>,
-    /// The time before it was last set back, by an entry that a slower clock gave, or that came late after a pause.
+    /// The offset of `time` before an entry last set it back, either because a slower clock stamped the entry
+    /// or because it arrived late after a pause.
     before: i64,
-    /// The last stamp given here, which the log brings back later. Larger ones are another leader's.
+    /// The last timestamp that this node issued as the leader. An applied entry with a larger timestamp must
+    /// come from another leader.
     given: i64,
-    /// The time is the one that this node gave as the leader; otherwise it was heard of.
+    /// Whether `time` is the one that this node issues as the leader, rather than one learned from the log.
     is_own: bool,
 }
 
 impl RangeClock {
-    /// Of a group whose clock was last seen at `clock`.
+    /// Creates the range clock of a group whose group clock reads `clock` at the instant `now`.
     pub fn new(clock: Stamp, now: Instant) -> RangeClock {
         let (clock, now) = (signed(clock), millis(now));
         let time = Steady {
@@ -184,16 +203,18 @@ impl RangeClock {
         }
     }
 
-    /// The group begins to exist here, or again, with this clock. If it is the one that is known, nothing changes: a range that a
-    /// split made goes on with its parent's time.
+    /// Resets the estimate to `clock` when the group's replica is opened or reopened. If the group clock is
+    /// unchanged, the estimate is kept, so the child of a split continues with its parent's time.
     pub fn open(&mut self, clock: Stamp, now: Instant) {
         if self.clock != signed(clock) {
             *self = RangeClock::new(clock, now);
         }
     }
 
-    /// An entry with this stamp was applied. It comes late, never early: so the largest stamp tells the time, and a follower that falls
-    /// behind keeps the time that it knew.
+    /// Updates the estimate with the timestamp of an applied entry.
+    ///
+    /// An entry can arrive late but never early. A timestamp ahead of the estimate is therefore adopted at
+    /// once, while a follower that falls behind keeps nearly the time that it had.
     pub fn applied(&mut self, stamp: Stamp, now: Instant) {
         let (stamp, now) = (signed(stamp), millis(now));
         self.clock = self.clock.max(stamp);
@@ -212,7 +233,8 @@ impl RangeClock {
         }
     }
 
-    /// The group's clock was set forward to that of a neighbour that it absorbed. That says nothing of who gives its time.
+    /// Advances the time to the clock of a range that was absorbed in a merge. This does not count as an
+    /// entry from a leader.
     pub fn advance(&mut self, clock: Stamp, now: Instant) {
         self.clock = self.clock.max(signed(clock));
         self.time.ahead = self.time.ahead.max(shown_ahead(now, clock));
@@ -238,21 +260,25 @@ impl RangeClock {
         Stamp(self.clock.max(0).unsigned_abs())
     }
 
-    /// Returns the stamp that this node gives while its clock is doubtful. The time continues from the log, and the
-    /// node's clock has no influence. Requests are normally held then, but one may arrive just as the node is elected.
+    /// Returns the timestamp that this node issues while its clock is unconfirmed. The time continues from
+    /// the log, and the node's clock has no influence. Requests are normally held then, but one may arrive
+    /// just as the node is elected.
     pub fn stamp_from_log(&mut self, now: Instant) -> Stamp {
         self.given = self.clock.max(millis(now) + self.time.ahead);
         Stamp(self.given.max(0).unsigned_abs())
     }
 
-    /// The stamp that this node gives as the group's leader. `ours`: what `wall` says of this node's clock. Where nothing has a
-    /// deadline (`is_free`), time that is late comes right at once.
+    /// Returns the timestamp that this node issues as the group's leader.
+    ///
+    /// `ours` is the offset of this node's clock, as `wall` reports it. If nothing in the range has a
+    /// deadline (`is_free`), a time that lags is corrected in one jump.
     pub fn stamp(&mut self, now: Instant, (ours, wall): (i64, &WallClock), is_free: bool) -> Stamp {
         let now = millis(now);
         if !self.is_own {
             let heard = self.time.ahead;
-            // Without a source, what was heard last is old, or the time of a clock that is gone. A log that is caught up with goes
-            // faster than time does.
+            // If no known clock matches the time in the log, then either the last entry is old, or it came
+            // from a clock that no longer exists. `is_live` tells them apart, because while a replica catches
+            // up, timestamps advance faster than real time.
             let is_live = self.heard.take().is_some_and(|heard| heard.is_live());
             let alone = if is_live { heard } else { ours.max(heard) };
             let source = wall
@@ -275,7 +301,7 @@ mod tests {
     use super::*;
 
     const HOUR: i64 = 3_600_000;
-    /// When the process of these tests began, by a clock that is right.
+    /// The true time at which the simulated process started, in milliseconds since 1970.
     const TRUE: i64 = 1_700_000_000_000;
 
     fn at(ms: i64) -> Instant {
@@ -308,7 +334,7 @@ mod tests {
             self.wall.ahead(at(now), self.shown(now))
         }
 
-        /// Leads, and applies what it stamped a little later.
+        /// Issues a timestamp as the leader, and applies it slightly later.
         fn lead(&mut self, now: i64) -> i64 {
             let stamp = self.pace.stamp(at(now), (self.ahead(now), &self.wall), false);
             self.pace.applied(stamp, at(now + 3));
@@ -320,7 +346,7 @@ mod tests {
         }
     }
 
-    /// Time passed as it should, but for a hundredth.
+    /// Asserts that the range's time advanced by the real elapsed time, within 1%.
     fn assert_passed(from: (i64, i64), to: (i64, i64)) {
         let (real, seen) = (to.0 - from.0, to.1 - from.1);
         let most = real / SLEW + LATE_MAX;
@@ -383,7 +409,7 @@ mod tests {
     fn what_was_heard_last_is_old_where_no_clock_goes_like_it() {
         let mut node = Node::new(0);
         node.wall.hear(NodeId(2), at(0), node.shown(20));
-        node.follow(-10 * 60_000, 1000); // from the log, ten minutes late
+        node.follow(-10 * 60_000, 1000); // Replayed from the log, ten minutes late.
         assert_eq!(node.lead(2000), 2000);
     }
 
@@ -401,7 +427,7 @@ mod tests {
         for last in [-20_000, -16_000] {
             let mut node = Node::new(0);
             node.follow(-20_100, 1);
-            node.follow(last, 4000); // it is known to be committed once another node is there
+            node.follow(last, 4000); // The entry commits only once another node is back.
             assert_eq!(node.lead(4100), 4100);
         }
     }
@@ -410,7 +436,7 @@ mod tests {
     fn a_follower_that_fell_behind_knows_the_time_all_the_same() {
         let mut node = Node::new(0);
         node.follow(0, 1);
-        // Seconds behind for a while, and nothing is written after that.
+        // The follower lags by seconds for a while, and then the writes stop.
         (3000..=9000)
             .step_by(500)
             .for_each(|now| node.follow(now - 2700, now));

@@ -1,9 +1,11 @@
-//! Who a certificate says its holder is, and which cluster a CA stands for. Reads names only: that a
-//! certificate is genuine is the TLS handshake's business, who mints certificates is `node::trust`'s.
+//! Reads the identity of a node or client from its certificate, and the cluster ID from a CA certificate.
 //!
-//! All facts are DNS names among the subject alternative names, so that ordinary tools show them: the CA
-//! carries `cluster-<32 hex digits>`, a node `node-<id>` and [`ANY_NODE`] besides its host names, a client
-//! `client-<name>`.
+//! This module only reads names. The TLS handshake verifies that a certificate is genuine, and the
+//! application issues certificates (in Flotilla, with `flotilla cert`).
+//!
+//! All identities are DNS names among the subject alternative names, so that ordinary tools display them. A
+//! CA has the name `cluster-<32 hex digits>`. A node has `node-<id>` and [`ANY_NODE`] in addition to its host
+//! names. A client has `client-<name>`.
 
 use multiraft::NodeId;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -13,16 +15,18 @@ use std::sync::Arc;
 use thiserror::Error;
 use webpki::EndEntityCert;
 
-/// A DNS name that every node certificate carries: a client that knows addresses but no node ids asks for it.
+/// A DNS name that every node certificate contains. A client that knows a node's address but not its ID uses
+/// this as the server name.
 pub const ANY_NODE: &str = "flotilla-node";
-/// What the names of a CA begin with; the cluster id follows.
+/// The prefix of the DNS name in a CA certificate. The cluster ID follows it.
 pub const CLUSTER_PREFIX: &str = "cluster-";
-/// What the names of a node certificate begin with; the node id follows.
+/// The prefix of the DNS name that identifies a node. The node ID follows it.
 pub const NODE_PREFIX: &str = "node-";
-/// What the names of a client certificate begin with; the client's name follows.
+/// The prefix of the DNS name that identifies a client. The client's name follows it.
 pub const CLIENT_PREFIX: &str = "client-";
 
-/// Names one cluster: 128 random bits minted with its CA. Printed as 32 hex digits.
+/// The ID of a cluster: 128 random bits that are generated together with its CA. It is displayed as 32 hex
+/// digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -43,12 +47,12 @@ impl FromStr for ClusterId {
     }
 }
 
-/// Whom a certificate was issued to.
+/// The node or client to which a certificate was issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertifiedName {
     /// A node of the cluster.
     Node(NodeId),
-    /// A client, by the name it was given.
+    /// A client, with the name in its certificate.
     Client(String),
 }
 
@@ -61,54 +65,60 @@ impl fmt::Display for CertifiedName {
     }
 }
 
-/// Everything one party needs for mutual TLS. Whoever loads it checks that the parts belong together.
+/// The certificates and the key that one endpoint needs for mutual TLS. The code that loads them must check
+/// that they belong together.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// The CAs whose certificates are trusted: one, or several while one takes the other's place.
+    /// The trusted CA certificates. There is usually one, or several while the CA is being rotated.
     pub roots: Vec<CertificateDer<'static>>,
-    /// Our certificate and any intermediates.
+    /// This endpoint's certificate, followed by any intermediate certificates.
     pub chain: Vec<CertificateDer<'static>>,
-    /// The key of the first of them.
+    /// The private key of the first certificate in `chain`.
     pub key: Arc<PrivateKeyDer<'static>>,
-    /// The cluster the CA stands for.
+    /// The cluster ID from the CA certificate.
     pub cluster: ClusterId,
-    /// Whom our certificate names.
+    /// The node or client to which this endpoint's certificate was issued.
     pub name: CertifiedName,
 }
 
-/// Why a certificate names nobody.
+/// The error for a certificate or a string that holds no valid identity.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum IdentityError {
-    /// Not a certificate at all.
+    /// The data is not an X.509 certificate. Holds the parser's message.
     #[error("not an X.509 certificate: {0}")]
     NotACertificate(String),
-    /// No name of ours.
+    /// The certificate names neither a node nor a client.
     #[error("names neither node-<id> nor client-<name>; make it with `flotilla cert node|client`")]
     Nameless,
-    /// More than one, so that none can be believed.
+    /// The certificate names more than one node or client, so none of the names can be trusted.
     #[error("names both {0} and {1}: a certificate stands for one node or one client")]
     Ambiguous(CertifiedName, CertifiedName),
-    /// No cluster id in a CA.
+    /// The CA certificate contains no cluster ID.
     #[error(
         "carries no cluster id (a DNS name cluster-<32 hex digits>); make the CA with `flotilla cert ca`"
     )]
     NoCluster,
-    /// Not 32 hex digits.
+    /// The given text is not a cluster ID, which consists of 32 hex digits.
     #[error("`{0}` is not a cluster id of 32 hex digits")]
     NotAClusterId(String),
 }
 
-/// The DNS name by which a dialer demands node `id`.
+/// Returns the DNS name in the certificate of node `id`. A peer that dials that node uses it as the server
+/// name.
 pub fn node_name(id: NodeId) -> String {
     format!("{NODE_PREFIX}{}", id.0)
 }
 
-/// The DNS name in the certificate of the client `name`.
+/// Returns the DNS name in the certificate of the client `name`.
 pub fn client_name(name: &str) -> String {
     format!("{CLIENT_PREFIX}{name}")
 }
 
-/// The one node or client this certificate was issued to.
+/// Returns the node or client to which `certificate` was issued.
+///
+/// # Errors
+///
+/// Fails if the certificate cannot be parsed, or does not name exactly one node or client.
 pub fn certified_name(certificate: &CertificateDer<'_>) -> Result<CertifiedName, IdentityError> {
     let parsed = parse(certificate)?;
     let mut names = parsed.valid_dns_names().filter_map(parse_name);
@@ -119,7 +129,11 @@ pub fn certified_name(certificate: &CertificateDer<'_>) -> Result<CertifiedName,
     }
 }
 
-/// The cluster whose CA this certificate is.
+/// Returns the cluster ID in the CA certificate `ca`.
+///
+/// # Errors
+///
+/// Fails if the certificate cannot be parsed, or contains no valid cluster ID.
 pub fn cluster_of(ca: &CertificateDer<'_>) -> Result<ClusterId, IdentityError> {
     let parsed = parse(ca)?;
     let name = parsed

@@ -1,5 +1,7 @@
-//! What a command or query answers, as bytes. The first byte is the kind; a key's row is an answer as it stands,
-//! and the frequent answers are static, so that most answers cost no allocation and no copy.
+//! The answers to commands and queries, and their encoding.
+//!
+//! The first byte of an encoded answer identifies its kind. A key's stored row is a valid answer as it is,
+//! and the most frequent answers are static, so most answers need no allocation and no copy.
 
 use crate::record::{RECORD_FORMAT, Record};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -7,83 +9,90 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// A decoded answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// A key's row.
+    /// The stored row of a key, with its version, deadline and value.
     Record(Record),
-    /// It was done; there is nothing to say.
+    /// The command succeeded and has no result to return.
     Done,
-    /// There is no such key, or the condition did not hold.
+    /// The key does not exist, or the command's condition did not hold.
     Nil,
-    /// A number.
+    /// An integer result, such as a count, a length or a sum.
     Integer(i64),
-    /// A value.
+    /// A single string value.
     Value(Bytes),
-    /// A value or None for each key asked for, in that order.
+    /// One element for each requested key, in the order of the request. `None` means that the key does not
+    /// exist.
     Values(Vec<Option<Bytes>>),
-    /// Part of a scan.
+    /// One page of the results of a scan.
     Page(Page),
-    /// A key's deadline.
+    /// The expiry time of a key.
     Expiry {
-        /// Milliseconds since 1970; None: it lives until it is removed.
+        /// The key's deadline in milliseconds since 1970, or `None` if the key never expires.
         deadline: Option<u64>,
-        /// The leader's clock when it answered.
+        /// The leader's time when it evaluated the query, in milliseconds since 1970.
         stamp: u64,
     },
-    /// `CompareAndSet` found something else.
+    /// The key was not in the state that `CompareAndSet` expected.
     Mismatch {
-        /// The version of what it found; None: the key does not exist.
+        /// The key's current version, or `None` if the key does not exist.
         version: Option<u64>,
     },
-    /// The command was refused and changed nothing.
+    /// The command was rejected and changed nothing.
     Failed(Failure),
-    /// The answers of a transaction's steps.
+    /// The answers to the steps of a transaction, in order.
     Many(Vec<Answer>),
 }
 
-/// Part of a scan.
+/// One page of the results of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Keys in order, each with its value if values were asked for.
+    /// The matching keys in order, each with its value if the scan requested values.
     pub rows: Vec<(Bytes, Option<Bytes>)>,
-    /// Where to go on: the first key not looked at is this one or later. None: the end was reached.
+    /// The key at which the next page starts, or `None` if the scan is complete. Every key that has not been
+    /// examined yet is greater than or equal to it.
     pub next: Option<Bytes>,
 }
 
-/// Why the state machine refuses a command. Deterministic: part of the answer, not an error of the node.
+/// The reason why the state machine rejected a command or a query.
+///
+/// A failure is deterministic. It is part of the answer, and does not mean that the node is faulty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
 pub enum Failure {
-    /// The bytes are no command or query of a known format.
+    /// The payload is not a command or a query in a format that this node knows.
     #[error("not a command this node understands")]
     Undecodable = 1,
     /// The stored value is not an integer.
     #[error("value is not an integer or out of range")]
     NotInteger = 2,
-    /// The sum does not fit into 64 bits.
+    /// The sum does not fit in a signed 64-bit integer.
     #[error("increment or decrement would overflow")]
     Overflow = 3,
-    /// The stored value, or the addend, is not a number.
+    /// The stored value or the increment is not a floating-point number.
     #[error("value is not a valid float")]
     NotFloat = 4,
-    /// The sum is not finite.
+    /// The floating-point sum is infinite or NaN.
     #[error("increment would produce NaN or Infinity")]
     NotFinite = 5,
-    /// The value would grow beyond the limit.
+    /// The value would exceed the maximum length.
     #[error("string exceeds maximum allowed size (proto-max-bulk-len)")]
     TooLong = 6,
-    /// The lifetime does not fit into 64 bits of milliseconds.
+    /// The expiry time does not fit in 64 bits of milliseconds, or a `Command::Once` asks to keep its answer
+    /// for longer than `limits::ANSWER_KEPT_MS_MAX`.
     #[error("invalid expire time")]
     InvalidLifetime = 7,
-    /// The key does not belong to this group any more.
+    /// This group does not serve the key, for example because the range was split.
     #[error("the key has moved to another range")]
     WrongRange = 8,
-    /// The answer would be longer than `limits::GET_MANY_BYTES_MAX`.
+    /// The answer would exceed a size limit, such as `limits::GET_MANY_BYTES_MAX`.
     #[error("the answer would be too long: ask for fewer keys")]
     AnswerTooLong = 9,
-    /// A command that takes effect once came when its answer may have been forgotten.
-    #[error("the command came too late to be repeated")]
+    /// A `Command::Once` arrived after its mark had expired, so the answer to an earlier attempt may have
+    /// been deleted.
+    #[error("the command arrived after its retry period had expired")]
     Expired = 10,
-    /// It would read and write more than `limits::EXEC_ROWS_BYTES_MAX` in one go. Only commands that the first version does not have
-    /// answer so.
+    /// The command would read and write more than `limits::EXEC_ROWS_BYTES_MAX` at once, or `Combine` would
+    /// read more than `limits::COMBINE_BYTES_MAX`. Only commands that were added after the first version fail
+    /// in this way.
     #[error("it would read and write more than 64 MiB at once: nothing was changed")]
     TooMuch = 11,
 }
@@ -119,20 +128,20 @@ const EXPIRY: u8 = 0x08;
 const MISMATCH: u8 = 0x09;
 const FAILED: u8 = 0x0a;
 const MANY: u8 = 0x0b;
-/// Marks an absent value or key where a length would stand.
+/// The length prefix that marks an absent key or value.
 const NONE: u32 = u32::MAX;
 
-/// `Done`.
+/// Encodes [`Answer::Done`].
 pub(crate) fn done() -> Bytes {
     Bytes::from_static(&[DONE])
 }
 
-/// `Nil`.
+/// Encodes [`Answer::Nil`].
 pub(crate) fn nil() -> Bytes {
     Bytes::from_static(&[NIL])
 }
 
-/// `Integer`.
+/// Encodes [`Answer::Integer`].
 pub(crate) fn integer(number: i64) -> Bytes {
     match number {
         0 => Bytes::from_static(&[INTEGER, 0, 0, 0, 0, 0, 0, 0, 0]),
@@ -145,22 +154,23 @@ pub(crate) fn integer(number: i64) -> Bytes {
     }
 }
 
-/// `Failed`.
+/// Encodes [`Answer::Failed`].
 pub fn failed(failure: Failure) -> Bytes {
     Bytes::copy_from_slice(&[FAILED, failure as u8])
 }
 
-/// True for the answer `Failed(WrongRange)`: nothing was done, and the key is served elsewhere.
+/// Returns `true` if the encoded answer is `Failed(WrongRange)`. The request then had no effect, and must be
+/// routed again.
 pub fn is_wrong_range(answer: &[u8]) -> bool {
     *answer == [FAILED, Failure::WrongRange as u8]
 }
 
-/// True for any `Failed`: nothing was done.
+/// Returns `true` if the encoded answer is `Failed`, which means that the request had no effect.
 pub fn is_failed(answer: &[u8]) -> bool {
     answer.first() == Some(&FAILED)
 }
 
-/// What is in a `Many`, as each step answered; None: it is none.
+/// Splits an encoded `Many` into the encoded answers of its steps. Returns `None` if `bytes` is not a `Many`.
 pub fn parts(mut bytes: Bytes) -> Option<Vec<Bytes>> {
     if bytes.try_get_u8().ok()? != MANY {
         return None;
@@ -169,7 +179,7 @@ pub fn parts(mut bytes: Bytes) -> Option<Vec<Bytes>> {
     (0..count).map(|_| get_block(&mut bytes)?).collect()
 }
 
-/// `Value`.
+/// Encodes [`Answer::Value`].
 pub(crate) fn value(value: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(1 + value.len());
     bytes.put_u8(VALUE);
@@ -177,7 +187,7 @@ pub(crate) fn value(value: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// `Expiry`.
+/// Encodes [`Answer::Expiry`].
 pub(crate) fn expiry(deadline: Option<u64>, stamp: u64) -> Bytes {
     let mut bytes = BytesMut::with_capacity(17);
     bytes.put_u8(EXPIRY);
@@ -188,7 +198,7 @@ pub(crate) fn expiry(deadline: Option<u64>, stamp: u64) -> Bytes {
     bytes.freeze()
 }
 
-/// `Mismatch`.
+/// Encodes [`Answer::Mismatch`].
 pub(crate) fn mismatch(version: Option<u64>) -> Bytes {
     let mut bytes = BytesMut::with_capacity(9);
     bytes.put_u8(MISMATCH);
@@ -198,7 +208,7 @@ pub(crate) fn mismatch(version: Option<u64>) -> Bytes {
     bytes.freeze()
 }
 
-/// `Values`.
+/// Encodes [`Answer::Values`].
 pub(crate) fn values(values: &[Option<Bytes>]) -> Bytes {
     let size: usize = values.iter().flatten().map(Bytes::len).sum();
     let mut bytes = BytesMut::with_capacity(5 + values.len() * 4 + size);
@@ -210,7 +220,7 @@ pub(crate) fn values(values: &[Option<Bytes>]) -> Bytes {
     bytes.freeze()
 }
 
-/// `Many`.
+/// Encodes [`Answer::Many`] from answers that are already encoded.
 pub(crate) fn many(answers: &[Bytes]) -> Bytes {
     let size: usize = answers.iter().map(|answer| 4 + answer.len()).sum();
     let mut bytes = BytesMut::with_capacity(5 + size);
@@ -222,7 +232,7 @@ pub(crate) fn many(answers: &[Bytes]) -> Bytes {
     bytes.freeze()
 }
 
-/// `Page`.
+/// Encodes [`Answer::Page`].
 pub(crate) fn page(page: &Page) -> Bytes {
     let mut bytes = BytesMut::with_capacity(64 + page.rows.len() * 32);
     bytes.put_u8(PAGE);
@@ -255,7 +265,8 @@ fn get_block(bytes: &mut Bytes) -> Option<Option<Bytes>> {
 }
 
 impl Answer {
-    /// Reads an answer; None if these bytes are none (or the empty answer of an entry without a command).
+    /// Decodes an answer. Returns `None` if `bytes` is malformed, or is the empty answer to an entry without
+    /// a command.
     pub fn decode(mut bytes: Bytes) -> Option<Answer> {
         let kind = *bytes.first()?;
         if kind == RECORD_FORMAT {
@@ -286,7 +297,7 @@ impl Answer {
         bytes.is_empty().then_some(answer)
     }
 
-    /// The bytes of an answer.
+    /// Encodes the answer.
     pub fn encode(&self) -> Bytes {
         match self {
             Answer::Record(record) => Record::encode(record.version, record.deadline, &[&record.value]),
@@ -309,7 +320,7 @@ fn read_values(bytes: &mut Bytes) -> Option<Vec<Option<Bytes>>> {
     (0..count).map(|_| get_block(bytes)).collect()
 }
 
-/// No step is a transaction: its answer holds no other's.
+/// Decodes the elements of a `Many`. A nested `Many` is rejected, because transactions cannot be nested.
 fn read_many(bytes: &mut Bytes) -> Option<Vec<Answer>> {
     let count = bytes.try_get_u32_le().ok()?;
     let answers = (0..count).map(|_| {

@@ -1,8 +1,11 @@
-//! Applies commands to one group's state. Deterministic: the same entries in the same order give the same rows and
-//! answers on every replica, however they are cut into batches.
+//! Applies log entries to the state of one group.
 //!
-//! Time is the **group clock**: the largest stamp applied. A key whose deadline is at or before it does not exist,
-//! whether it was purged or not; every entry purges a bounded number of such keys before its command.
+//! Applying is deterministic. The same entries in the same order produce the same rows and answers on every
+//! replica, regardless of how they are divided into batches.
+//!
+//! The only source of time is the **group clock**, which is the largest timestamp of all applied entries. A
+//! key whose deadline is at or before that clock does not exist, even if its row is still stored. Every entry
+//! purges a bounded number of such rows before its command runs.
 
 use crate::answer::{self, Failure};
 use crate::command::Command;
@@ -12,14 +15,16 @@ use bytes::Bytes;
 use multiraft::Stamp;
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// An entry without a command: only its stamp counts.
+    /// Applies the timestamp of an entry: advances the group clock, and deletes some expired keys and stored
+    /// answers. For an entry without a command, this is the only effect.
     pub fn stamp(&mut self, stamp: Stamp) {
         self.counters.clock = self.counters.clock.max(stamp.0);
         self.purge();
         self.forget_answers();
     }
 
-    /// An entry with a command: its answer. What cannot be decoded changes nothing but the clock.
+    /// Applies an entry with a command, and returns the encoded answer. If the command cannot be decoded,
+    /// only the entry's timestamp takes effect.
     pub fn command(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
         self.stamp(stamp);
         let outcome = match Command::decode(payload) {

@@ -1,4 +1,5 @@
-//! No request keeps its range's other requests waiting: how many rows, and bytes of them, it looks at.
+//! Tests that each request examines a bounded number of rows and bytes, so that it cannot delay the range's
+//! other requests.
 
 use super::*;
 use crate::keyspace::state::{Counters, Visit, VisitHeads, user_row};
@@ -15,20 +16,21 @@ use std::ops::Bound;
 const VALUE_BYTES: usize = 1 << 20;
 const KEYS: usize = 5000;
 
-/// Rows that count who looks at them. As in the store, the beginning of a row costs less than all of it.
+/// A state that measures how much is read from it. As in the store, reading a row's head costs less than
+/// reading the whole row.
 struct Metered {
     rows: BTreeMap<Bytes, Bytes>,
     looked: Cell<(usize, usize)>,
 }
 
 impl Metered {
-    /// Many keys with the same long value.
+    /// Creates a state with many keys that all have the same large value.
     fn new() -> Metered {
         let row = record::Record::encode(7, None, &[&vec![b'v'; VALUE_BYTES]]);
         let rows = (0..KEYS).map(|number| (user_row(name(number).as_bytes()), row.clone()));
         let mut rows: BTreeMap<Bytes, Bytes> = rows.collect();
         let counters = Counters {
-            uncounted: Some(Bytes::new()), // as after a split
+            uncounted: Some(Bytes::new()), // As after a split.
             ..Counters::default()
         };
         counters.save(&mut rows);

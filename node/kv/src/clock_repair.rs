@@ -1,14 +1,17 @@
-//! Sets the clock of a range that is wrong, forward or back, without changing how long any key has left to live.
+//! Corrects a range's clock, forward or backward, without changing any key's remaining time to live.
 //!
-//! A [`Repair`] entry moves the clock and every deadline by the same amount. So a key that has expired stays expired. The
-//! deadlines move in bounded steps: the first one in the `Repair` entry, and one more with each empty `Batch`. In between
-//! the range serves no request (`apply/clock_repairs.rs`), because its keys are in two different times.
+//! A [`Repair`] entry shifts the clock and every deadline by the same amount, so a key that has expired stays
+//! expired. The deadlines are shifted in bounded steps. The `Repair` entry performs the first step, and each
+//! empty `Batch` performs another. Until the last step, the range serves no requests
+//! (`node/src/apply/clock_repairs.rs`), because only some of its deadlines have been shifted.
 //!
-//! Kept answers (`once.rs`) do not move. Their dates come from the clocks of nodes, not from the range's clock.
+//! The expiry times of stored answers (`txn/once.rs`) are not shifted, because they come from the clocks of
+//! nodes and not from the range's clock.
 //!
-//! **Late stamps.** Entries with the wrong time can follow the repair in the log: the leader stamps entries before it has
-//! applied the repair, and so may a later leader. Such a stamp would undo the repair. Therefore a stamp carries, in its top
-//! 16 bits, the number of repairs that its leader had applied, and a stamp with another number has no effect.
+//! **Late timestamps.** Entries with the wrong time can follow the repair in the log, because the leader
+//! keeps stamping entries until it has applied the repair, and so may a later leader. Such a timestamp would
+//! undo the repair. Therefore the top 16 bits of a timestamp hold the number of repairs that its leader had
+//! applied, and a timestamp with a different number has no effect.
 
 use crate::keyspace::applier::Applier;
 use crate::keyspace::span::Span;
@@ -24,28 +27,31 @@ use std::ops::{Bound, ControlFlow};
 
 /// The first byte of a `Repair` entry. Commands, splits, audits and merges begin with other bytes.
 const FORMAT: u8 = 0xa8;
-/// The row that holds [`Repairs`], among the rows that a group keeps for itself. A range that was never repaired has none.
+/// The key of the internal row that holds [`Repairs`]. The row is absent if the range was never repaired.
 const ROW: &[u8] = &[0x00, 0x10];
-/// The number of low bits of a stamp that hold the time. They last until the year 10889.
+/// The number of low bits of a timestamp that hold the time. They suffice until the year 10889.
 const TIME_BITS: u32 = 48;
-/// A repair is refused if the clock would end up further than this from the time that was asked for.
+/// The largest allowed difference between the repaired clock and [`Repair::time`]. A repair that exceeds it
+/// is rejected.
 const TOLERANCE_MS: u64 = 2000;
-/// The number of keys that one step examines, at most.
+/// The maximum number of keys that one step of a repair examines.
 const STEP_KEYS_MAX: usize = 2048;
-/// A step ends once it has rewritten this many bytes.
+/// The number of rewritten bytes after which a step of a repair stops.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// The log entry that repairs a range's clock. It may be proposed only when all nodes have `FENCING_RULES`.
+/// The log entry that repairs a range's clock. It may be proposed only once all nodes have reached
+/// `FENCING_LEVEL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repair {
     /// The milliseconds to add to the clock and to all deadlines.
     pub shift_ms: i64,
-    /// The right time when the repair was proposed. It rejects an entry that is late or repeated.
+    /// The correct time when the repair was proposed, in milliseconds since 1970. It serves to reject a
+    /// delayed or duplicate entry.
     pub time: u64,
 }
 
 impl Repair {
-    /// Returns the bytes for the log.
+    /// Encodes the repair as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
         postcard::to_extend(self, vec![FORMAT])
             .expect("plain data always has a byte form")
@@ -60,7 +66,7 @@ impl Repair {
         }
     }
 
-    /// Returns the answer to an entry that a repair has accepted or rejected.
+    /// Returns the encoded answer to a `Repair` entry, or to a command that arrives during a repair.
     pub fn answer(is_accepted: bool) -> Bytes {
         match is_accepted {
             true => Answer::Done.encode(),
@@ -69,7 +75,7 @@ impl Repair {
     }
 }
 
-/// Returns the time in a stamp from a log, without the number of repairs.
+/// Returns the time in a log entry's timestamp, without the repair count in its top bits.
 pub fn time_of(stamp: Stamp) -> Stamp {
     Stamp(stamp.0 & ((1 << TIME_BITS) - 1))
 }
@@ -81,18 +87,18 @@ pub struct Repairs {
     unfinished: Option<Unfinished>,
 }
 
-/// A repair that has not moved all deadlines yet.
+/// The progress of a repair that has not shifted all deadlines yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Unfinished {
     shift_ms: i64,
-    /// The range's clock once all deadlines have moved.
+    /// The value of the range's clock once all deadlines have been shifted.
     clock: u64,
-    /// The first key whose deadline has not moved.
+    /// The first key whose deadline has not been shifted yet.
     next_key: Vec<u8>,
 }
 
 impl Repairs {
-    /// Reads the record from a range's rows.
+    /// Loads the record of repairs from a range's rows.
     pub fn load<S: State + ?Sized>(state: &S) -> Repairs {
         state.get(ROW).map_or_else(Repairs::default, |row| {
             postcard::from_bytes(&row).expect("rows are checked when they are read")
@@ -104,7 +110,7 @@ impl Repairs {
         self.count > 0
     }
 
-    /// Returns `true` while some deadlines have not moved yet.
+    /// Returns `true` while a repair still has deadlines to shift.
     pub fn is_unfinished(&self) -> bool {
         self.unfinished.is_some()
     }
@@ -138,7 +144,7 @@ impl Repairs {
         if clock.abs_diff(repair.time) > TOLERANCE_MS || clock >> TIME_BITS > 0 {
             return None;
         }
-        // Until all deadlines have moved, the earlier of the two clocks is safe for the keys of both times.
+        // Until all deadlines are shifted, use the earlier of the two clocks, which expires no key too early.
         applier.counters.clock = old.min(clock);
         applier.finish();
         self.count = count;
@@ -160,7 +166,7 @@ impl Repairs {
         crate::prefetch::heads(state, Span { start: from, ..span }, STEP_KEYS_MAX + 1, |_, _| {});
     }
 
-    /// Moves the deadlines of the next keys, and finishes the repair after the last key.
+    /// Shifts the deadlines of the next keys, and finishes the repair after the last key.
     pub fn step<S: State + ?Sized>(&mut self, state: &mut S, span: Span<'_>) {
         let Some(unfinished) = self.unfinished.take() else {
             return;
@@ -182,7 +188,8 @@ impl Repairs {
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Moves the deadlines of some keys, beginning at `from`. Returns the next key, or `None` if none is left.
+    /// Shifts the deadlines of a bounded number of keys, starting at `from`. Returns the key at which to
+    /// continue, or `None` if no key is left.
     fn move_deadlines(&mut self, from: &[u8], shift_ms: i64) -> Option<Vec<u8>> {
         if self.counters.next_expiry == u64::MAX && self.counters.uncounted.is_none() {
             return None;
@@ -212,7 +219,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             self.state.delete(&deadline_row(old, key));
             self.state.put(deadline_row(new, key), Bytes::new());
             self.counters.next_expiry = self.counters.next_expiry.min(new);
-            // The version stays, so a compare-and-set or a WATCH does not notice the repair.
+            // Keep the key's version, so that a compare-and-set or a WATCH does not fail because of the
+            // repair.
             self.state
                 .put(row, Record::encode(record.version, Some(new), &[&record.value]));
         }

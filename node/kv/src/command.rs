@@ -26,37 +26,39 @@ const _: () = assert_distinct(&[
     &[TRANSACTION, ONCE, EXEC],
 ]);
 
-/// A write.
+/// A command that changes the state of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
     /// A write to string values.
     String(StringCommand<'a>),
     /// A write that works on keys of any type.
     Key(KeyCommand<'a>),
-    /// Takes steps with nothing in between, if no watched key has changed. Answers `Many`, one answer a step; `Nil` if one
-    /// has.
+    /// Runs its steps atomically if no watched key has changed. Answers `Many` with one answer for each step,
+    /// or `Nil` if a watched key has changed.
     Transaction {
-        /// What must be as it was.
+        /// The keys that must be unchanged for the transaction to run.
         watched: Vec<Watched<'a>>,
-        /// In this order.
+        /// The commands and queries to run, in order.
         steps: Vec<Step<'a>>,
     },
-    /// A command that takes effect once, however often it arrives. Answers as that command.
+    /// Wraps a command so that it takes effect only once, however often it is retried. Returns the answer of
+    /// the wrapped command.
     Once {
-        /// What all its repetitions have in common.
+        /// The request's identity, which is the same in every retry.
         mark: Mark,
-        /// It, encoded. It names a key, and is no `Once`.
+        /// The wrapped command, encoded. It must name a key, and must not be another `Once`.
         command: Slice<'a>,
     },
-    /// As `Transaction`, but if the answers would be longer, nothing is done, and it answers `Failed(AnswerTooLong)`. Nodes of
-    /// rules 1 do not know it: it is proposed only where there are none.
+    /// Runs a transaction as `Transaction` does, but changes nothing and answers `Failed(AnswerTooLong)` if
+    /// the answers would exceed `bytes_max`. Nodes at feature level 1 cannot decode it, so it is proposed
+    /// only once all nodes have reached `EXEC_LEVEL`.
     Exec {
-        /// What must be as it was.
+        /// The keys that must be unchanged for the transaction to run.
         watched: Vec<Watched<'a>>,
-        /// In this order.
+        /// The commands and queries to run, in order.
         steps: Vec<Step<'a>>,
-        /// Of all answers together. More than `limits::GET_MANY_BYTES_MAX` has no effect. It is in the command so that it can change
-        /// without a new one.
+        /// The maximum total size of the answers in bytes, capped at `limits::GET_MANY_BYTES_MAX`. The limit
+        /// is part of the command so that a release can change it without adding a new command.
         bytes_max: u64,
     },
 }

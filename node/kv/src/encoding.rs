@@ -6,7 +6,8 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// First byte of every command and query. Others are refused: an older node must not guess.
+/// The first byte of every command and query. Any other value is rejected, so that an older node never
+/// misreads a newer format.
 pub(crate) const FORMAT: u8 = 1;
 
 /// Borrowed bytes, encoded as one block.
@@ -41,7 +42,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Slice<'a> {
     }
 }
 
-/// Bytes that are no command or query of a format this node knows.
+/// The error for a payload that is not a command or a query in a format that this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a command or query of format {FORMAT}")]
 pub struct Undecodable;
@@ -69,10 +70,13 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Undec
     }
 }
 
-/// A key that an encoded command or query names. If it stands in front, as it nearly always does, it is a part of the payload and not
-/// a copy. Where it stands exactly does not matter: the same bytes are the same key.
+/// Returns `key`, which the encoded command or query `payload` names, as `Bytes`.
+///
+/// The key is nearly always near the start of the payload, and the result then shares the payload's buffer.
+/// Otherwise the key is copied. A match at the wrong offset is harmless, because equal bytes are the same
+/// key.
 pub fn key_in(payload: &Bytes, key: &[u8]) -> Bytes {
-    /// Format, kind, how many keys there are, the length of the first.
+    /// The maximum size of the fields before the first key: format, command number, key count and key length.
     const BEFORE_KEY_BYTES_MAX: usize = 6;
     let stands_at = |at: &usize| payload.get(*at..).is_some_and(|rest| rest.starts_with(key));
     match (0..=BEFORE_KEY_BYTES_MAX).find(stands_at) {

@@ -1,14 +1,14 @@
-//! The one description of a command or a query.
+//! Describes a command or a query to the rest of the node.
 //!
-//! Each command states here what the rest of the node must know without running it. Everything else follows
-//! from that description, and contains no list of commands:
+//! Each command states in a [`CommandInfo`] what the node must know without running it. The following
+//! mechanisms derive from that description, so none of them has its own list of commands:
 //!
 //! | field | used for |
 //! |---|---|
-//! | `keys` | routing, the check of a range's bounds, prefetching, reads that overtake writes, load samples |
+//! | `keys` | routing, bounds checks, prefetching, reads that overtake writes, load samples |
 //! | `growth` | rejecting writes while disk space or memory is short |
-//! | `answer` | reserving room for the reply in the Redis gateway |
-//! | `level` | holding the command back until every node can apply it |
+//! | `answer` | reserving memory for the reply in the Redis gateway |
+//! | `level` | withholding the command until every node can apply it |
 //!
 //! No field has a default, so a command without a complete description does not compile.
 
@@ -29,7 +29,7 @@ pub struct CommandInfo<'c, 'a> {
     pub level: u16,
 }
 
-/// The keys that a command or a query concerns.
+/// The keys that a command or a query accesses.
 #[derive(Clone, Copy, Debug)]
 pub enum Keys<'c, 'a> {
     /// Keys that the command names one by one. The first one routes the command.

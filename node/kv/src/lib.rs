@@ -1,9 +1,52 @@
-//! The key-value state machine of one group: commands, queries, answers, expiry. Pure: no tokio, redb, clock or rng.
-//! It sees a group's rows through `State`, time as the stamps that entries and reads carry, and nothing else.
+//! The key-value state machine of one range: commands, queries, answers and expiry.
 //!
-//! Rows of a group (first byte): `0x00` the group's own rows (clock, counters), `0x01` the index of deadlines,
-//! `0x10` user keys, `0x11` answers of commands that take effect once. User keys may hold any bytes. The first two belong to the
-//! group, the others to its key span.
+//! A write is a [`Command`], which the node encodes and appends to the range's Raft log. Every replica
+//! applies it with an [`Applier`]. A read is a [`Query`], which the leader runs with [`evaluate_within`] and
+//! which does not enter the log. Both produce an encoded [`Answer`].
+//!
+//! The crate is deterministic, and uses no async runtime, disk, clock or random numbers. It accesses a
+//! group's rows only through the [`State`] trait, and takes the time only from the timestamps that entries
+//! and reads carry. Replicas of different releases apply the same log, so the encoding and the effect of an
+//! existing command must never change. New behaviour needs a new command and a new [`feature_level`].
+//!
+//! # Map of the crate
+//!
+//! * `types/` has one file for each data type. Such a file declares the commands of its type, describes them
+//!   and applies them. Start there to add a command.
+//! * `command.rs` joins those commands into [`Command`], and `apply.rs` dispatches them. [`query`] holds the
+//!   reads, and [`answer`] holds the results of both.
+//! * [`info`] defines [`CommandInfo`](info::CommandInfo), the description of a command or a query.
+//! * `keyspace/` holds what all data types share: the row layout, the range's bounds, the operations that
+//!   find, write and delete a key, and the counters, including their recount after a split or a merge.
+//! * `txn/` holds the commands that contain other commands: transactions, and commands that take effect only
+//!   once however often they are retried.
+//! * [`clock_repair`] corrects a range's clock, and [`limits`] bounds the work that one request can cause.
+//!
+//! # Behaviour that derives from `CommandInfo`
+//!
+//! A command states once which keys it accesses, how much it can grow the state, how large its answer can be,
+//! and which feature level it needs. These mechanisms read that description, so a new command gets them
+//! without further code:
+//!
+//! * Routing and the check of the range's bounds (`command.rs`).
+//! * Loading the rows of a batch before it is applied ([`prefetch`]).
+//! * Deciding whether a read may overtake unapplied writes ([`pending`]).
+//! * Rejecting writes while disk space or memory is short ([`mod@growth`]).
+//! * Sampling keys to find a split point for a busy range ([`touched`]).
+//! * Reserving memory for the reply, and checking the feature level, in the gateways.
+//!
+//! # Rows
+//!
+//! The first byte of a row's key identifies the kind of row. User keys may contain any bytes.
+//!
+//! | first byte | contents | belongs to |
+//! |---|---|---|
+//! | `0x00` | internal rows, such as the clock and the counters | the group |
+//! | `0x01` | the index of keys by deadline | the group |
+//! | `0x10` | user keys, each with a [`record::Record`] | the key span |
+//! | `0x11` | the stored answers to [`Command::Once`] | the key span |
+//!
+//! Rows that belong to the key span follow their keys to another range in a split or a merge.
 
 pub mod answer;
 mod apply;

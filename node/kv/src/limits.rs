@@ -1,46 +1,57 @@
-//! Every limit of the state machine, and the relations between them. All are part of the deterministic behaviour:
-//! changing one needs a new command format.
+//! The limits of the state machine, and the relations between them.
+//!
+//! A limit that affects how a command is applied is part of the deterministic behaviour, so changing it
+//! requires a new command format.
 
-/// No value grows beyond this (bytes), whatever a command asks for.
+/// The maximum size of a value in bytes, even if a command specifies a higher limit.
 pub const VALUE_BYTES_MAX: u64 = 16 << 20;
-/// Expired keys removed while one entry is applied.
+/// The maximum number of expired keys that one purge deletes. Every applied entry runs a purge.
 pub const PURGE_KEYS_MAX: usize = 64;
-/// Keys that one empty `StringCommand::Batch` counts after a split.
+/// The number of keys that one empty `StringCommand::Batch` counts after a split or a merge.
 pub const COUNTED_KEYS_MAX: usize = 1024;
-/// Of the commands that take effect once, one in so many looks for answers that expired.
+/// The sweep interval for stored answers: one `Command::Once` in this many deletes expired answers.
 pub const SWEEP_EVERY: u64 = 32;
-/// Answers that it looks at: more than came since the last time, or they would grow without end.
+/// The number of stored answers that one sweep examines. It must exceed the number added between two sweeps,
+/// or the answers would accumulate without limit.
 pub const SWEPT_MAX: usize = 128;
-/// No answer is kept for longer, in milliseconds.
+/// The longest time for which the answer to a `Command::Once` is stored, in milliseconds.
 pub const ANSWER_KEPT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Keys removed by one `KeyCommand::Flush`; the answer says how many are left.
+/// The maximum number of keys that one `KeyCommand::Flush` deletes. Its answer reports how many remain.
 pub const FLUSH_KEYS_MAX: usize = 4096;
-/// Keys that one `Query::Scan` looks at, whether they match or not.
+/// The maximum number of keys that one `Query::Scan` examines, whether they match or not.
 pub const SCAN_EXAMINED_MAX: u32 = 4096;
-/// Bytes of keys and values after which a scan's page ends.
+/// The size of keys and values, in bytes, at which a page of a scan is full.
 pub const SCAN_BYTES_MAX: usize = 1 << 20;
-/// Bytes of rows that one read of several keys looks at, the last row not counted, so that the range's other requests wait for
-/// milliseconds: whoever asks goes on with the next read. Values that are not wanted are not looked at.
+/// The maximum number of row bytes that one multi-key read examines, not counting the last row.
+///
+/// This limits the delay for the range's other requests to milliseconds. The caller continues with another
+/// read. Values that the read does not request are not examined.
 pub const LOOKED_BYTES_MAX: usize = 4 << 20;
-/// Keys that one `MultiGet` looks at.
+/// The maximum number of keys that one `MultiGet` examines.
 pub const LOOKED_KEYS_MAX: usize = 2048;
-/// Bytes of values after which a `MultiGet` ends.
+/// The size of the returned values, in bytes, at which a `MultiGet` stops.
 pub const LOOK_BYTES_MAX: usize = 1 << 20;
-/// Keys of one `Query::GetMany`, `Exists` or `Versions`, which cannot answer a part. Only older nodes ask for that many at once.
+/// The maximum number of keys in a `Query::GetMany`, `Exists` or `Versions`, which cannot return a partial
+/// answer. Only older nodes request this many keys at once.
 pub const KEYS_AT_ONCE_MAX: usize = 64 << 10;
-/// Bytes of values in one answer to `Query::GetMany`: what one node takes from another is 16 MiB.
+/// The maximum size of the values in one answer to `Query::GetMany`, in bytes. It is slightly below the 16
+/// MiB that a node accepts in a response from another node.
 pub const GET_AT_ONCE_BYTES_MAX: usize = 31 << 19;
-/// Bytes of values that one `Query::GetMany` returns as a step of a transaction, and all its steps together.
+/// The maximum size in bytes of the values that a `Query::GetMany` returns within a transaction, and of the
+/// answers of all steps together.
 pub const GET_MANY_BYTES_MAX: usize = 32 << 20;
-/// Bytes of rows that the steps of one `Command::Exec` read and write: with more, it does nothing. Every replica applies it in one go.
+/// The maximum number of row bytes that the steps of one `Command::Exec` may read and write. Above it, the
+/// command changes nothing. The limit exists because every replica applies the command without interruption.
 pub const EXEC_ROWS_BYTES_MAX: usize = 64 << 20;
-/// Bytes of values that BITOP reads at most: some milliseconds, on every replica.
+/// The maximum number of value bytes that BITOP reads. Processing them takes a few milliseconds on every
+/// replica.
 pub const COMBINE_BYTES_MAX: usize = 16 << 20;
-/// What a step counts as besides.
+/// The fixed number of bytes that each step of a transaction is charged against [`EXEC_ROWS_BYTES_MAX`], in
+/// addition to its rows.
 pub const STEP_BYTES: usize = 256;
-/// Longest decimal text taken as a number with a fraction.
+/// The maximum length in bytes of the text of a floating-point number.
 pub const FLOAT_TEXT_MAX: usize = 512;
-/// Largest deadline (milliseconds since 1970): what a signed 64-bit reply can say.
+/// The latest possible deadline in milliseconds since 1970, chosen to fit in a signed 64-bit reply.
 pub const DEADLINE_MAX: u64 = i64::MAX as u64;
 
 const _: () = assert!(PURGE_KEYS_MAX > 0 && FLUSH_KEYS_MAX > PURGE_KEYS_MAX);

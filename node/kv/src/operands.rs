@@ -3,47 +3,47 @@
 use crate::encoding::Slice;
 use serde::{Deserialize, Serialize};
 
-/// How long a value lives. What lies in the past removes the key.
+/// The expiry to give a key. A deadline in the past deletes the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifetime {
-    /// No deadline.
+    /// The key never expires.
     #[default]
     Forever,
-    /// As before (KEEPTTL).
+    /// The key keeps its current deadline (KEEPTTL).
     Keep,
-    /// This many milliseconds after the stamp of the entry.
+    /// The key expires this many milliseconds after the group clock at which the entry is applied.
     After(i64),
-    /// Until this many milliseconds since 1970.
+    /// The key expires at this time, in milliseconds since 1970.
     Until(i64),
 }
 
-/// One part of `Batch`.
+/// One write or delete within a `StringCommand::Batch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation<'a> {
     /// Writes a value and removes any deadline.
     Put(#[serde(borrow)] Slice<'a>, Slice<'a>),
-    /// Removes a key.
+    /// Deletes a key.
     Delete(Slice<'a>),
 }
 
-/// Which command of whom.
+/// The identity of a `Command::Once`, by which retries of the same request are recognized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// Drawn at random by the client.
+    /// The client's ID, which the client chooses at random.
     pub client: u128,
-    /// Never used twice by that client.
+    /// The request's sequence number. A client never uses it for two different requests.
     pub number: u64,
-    /// Milliseconds since 1970, the same in every repetition: until then the answer is kept.
+    /// The time until which the answer is stored, in milliseconds since 1970. It is the same in every retry.
     pub expires: u64,
 }
 
-/// A key that must be as it was when it was looked at.
+/// A key that a transaction requires to be unchanged since the client read its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watched<'a> {
-    /// The key.
+    /// The watched key.
     #[serde(borrow)]
     pub key: Slice<'a>,
-    /// Its version then; None: it did not exist.
+    /// The version that the client read, or `None` if the key did not exist.
     pub version: Option<u64>,
 }
 

@@ -19,18 +19,19 @@ use multiraft::{Entry, Index, Payload, Unapplied};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
 
-/// The number of writes of keys that one group tracks, which bounds its memory. An entry that exceeds it is a barrier.
+/// The maximum number of key writes that one group tracks, which bounds its memory. An entry that exceeds it
+/// is a barrier.
 const WRITES_MAX: usize = 1 << 16;
 
 /// The keys that a group's committed, unapplied entries may change. Each entry is decoded once, when a read first needs it.
 /// Keys are known by their hashes, so a collision only makes a read wait.
 #[derive(Debug, Default)]
 pub struct PendingWrites {
-    /// The last entry that was examined.
+    /// The index of the last entry that was examined.
     examined: Index,
-    /// Whether that entry is a barrier. Nothing behind a barrier is examined until the barrier is applied.
+    /// Whether the last examined entry is a barrier. No later entry is examined until the barrier is applied.
     ends_with_barrier: bool,
-    /// The last entry that names each key.
+    /// For each key hash, the index of the last entry that may change the key.
     last_write: HashMap<u64, Index, BuildHasherDefault<DefaultHasher>>,
     /// All writes in the order of the log, so that they can be removed from `last_write` when they are applied.
     writes: VecDeque<(Index, u64)>,
@@ -76,7 +77,8 @@ impl PendingWrites {
             Payload::Membership(_) => return false,
             Payload::Command(_, payload) => payload,
         };
-        // Splits, merges, audits and repairs of the clock have formats of their own, so they do not decode.
+        // Splits, merges, audits and clock repairs have their own formats. They fail to decode, which makes
+        // them barriers.
         Command::decode(payload).is_ok_and(|command| {
             all_written(&command, &mut |key| {
                 let has_room = self.writes.len() < WRITES_MAX;

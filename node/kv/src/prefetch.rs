@@ -1,8 +1,11 @@
-//! Reads the rows that applying a batch of entries will read, without applying it. Over a state whose reads start loads instead
-//! of waiting for the disk, this fetches all rows of the batch in parallel.
+//! Reads the rows that a batch of entries will need, without applying the batch.
 //!
-//! The reads are only hints, so this module is no part of the deterministic behaviour. It looks at the state before the batch,
-//! in which rows that are not loaded yet seem absent. A row that it overlooks is read from the disk when the entry is applied.
+//! The caller passes a state whose reads start background loads instead of waiting for the disk, so all rows
+//! of the batch are fetched in parallel.
+//!
+//! The reads are only hints, so this module is not part of the deterministic behaviour. It sees the state
+//! before the batch, in which rows that are not loaded yet appear absent. A row that it misses is read from
+//! the disk when the entry is applied.
 
 use crate::command::{Command, Decoded};
 use crate::encoding::Slice;
@@ -26,17 +29,17 @@ use std::ops::{Bound, ControlFlow};
 /// without a limit the prefetch could take much longer than the batch itself.
 const SCANS_MAX: usize = 16;
 
-/// The reads for one batch of entries of a group.
+/// The prefetcher for one batch of a group's entries.
 pub struct Prefetch<'s, S: ?Sized> {
     state: &'s S,
     span: Span<'s>,
     /// The counters before the batch, but with the clock after it.
     counters: Counters,
-    /// The buffer for the row of a user key.
+    /// A reusable buffer for building the row key of a user key.
     row: Vec<u8>,
     /// The number of times that the batch may purge expired keys.
     purges: usize,
-    /// The number of times that the batch sweeps kept answers.
+    /// The number of times that the batch sweeps stored answers.
     sweeps: usize,
     scans: usize,
 }
@@ -55,7 +58,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }
     }
 
-    /// Notes the stamp of an entry. Call it once for each entry that has one.
+    /// Records the timestamp of an entry. Call it once for each entry that has one.
     pub fn stamp(&mut self, stamp: Stamp) {
         self.counters.clock = self.counters.clock.max(stamp.0);
         self.purges += 1;
@@ -197,7 +200,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         keys.iter().for_each(|key| self.key(Slice(key), false));
     }
 
-    /// Reads the kept answers that this many `sweeps` look at.
+    /// Reads the stored answers that the given number of `sweeps` will examine, starting at the row `from`.
     fn answers(&self, from: &[u8], sweeps: usize) {
         let mut left = sweeps * SWEPT_MAX + 1;
         let (start, end) = (Bound::Included(from), Bound::Excluded(BEHIND));
@@ -205,7 +208,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     }
 }
 
-/// Visits the first user keys of `span` with the heads of their rows. `most` is their number, and at least 1.
+/// Visits up to `most` user keys from the start of `span`, with the heads of their rows. `most` must be at
+/// least 1.
 pub(crate) fn heads<S: State + ?Sized>(
     state: &S,
     span: Span<'_>,

@@ -1,4 +1,8 @@
-//! The reads: types, encoding, and their evaluation against a group's applied state. They change nothing.
+//! Read-only queries: their types, their encoding, and their evaluation against a group's applied state.
+//!
+//! A query is evaluated at the leader's time, which can be ahead of the group clock. If a key's deadline lies
+//! between the two, the query returns `Queried::AdvanceClock` instead of an answer. The log must first record
+//! the later time, so that a key that one client saw expire never reappears under another leader.
 
 pub mod expiring;
 pub mod multi_get;
@@ -22,99 +26,116 @@ use multiraft::{Queried, Stamp};
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 
-/// A read. Variants are only ever appended: their order is the wire format.
+/// A read-only request. New variants must be appended, because their order defines the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query<'a> {
-    /// Answers `Record` or `Nil`.
+    /// Reads one key. Answers `Record`, or `Nil` if the key does not exist.
     Get {
-        /// The key.
+        /// The key to read.
         #[serde(borrow)]
         key: Slice<'a>,
     },
-    /// Answers `Values`.
+    /// Reads the values of several keys. Answers `Values`.
     GetMany {
-        /// The keys.
+        /// The keys to read.
         keys: Vec<Slice<'a>>,
     },
-    /// Answers `Integer`: how many of these keys exist; one named twice counts twice.
+    /// Counts how many of the given keys exist. Answers `Integer`. A key that is named twice counts twice.
     Exists {
-        /// The keys.
+        /// The keys to check.
         keys: Vec<Slice<'a>>,
     },
-    /// Answers `Integer`: the length of the value, 0 if there is none.
+    /// Reads the length of a value. Answers `Integer`, which is 0 if the key does not exist.
     Length {
-        /// The key.
+        /// The key whose value is measured.
         key: Slice<'a>,
     },
-    /// Answers `Value`: the bytes from `start` to `end`, both included, negative ones counted from the end.
+    /// Reads the bytes of a value from `start` to `end`, both inclusive. Negative offsets count from the end
+    /// of the value. Answers `Value`.
     Range {
-        /// The key.
+        /// The key to read.
         key: Slice<'a>,
-        /// First byte.
+        /// The offset of the first byte to return.
         start: i64,
-        /// Last byte.
+        /// The offset of the last byte to return.
         end: i64,
     },
-    /// Answers `Expiry`, or `Nil` if there is no such key.
+    /// Reads a key's deadline. Answers `Expiry`, or `Nil` if the key does not exist.
     Expiry {
-        /// The key.
+        /// The key whose deadline is read.
         key: Slice<'a>,
     },
-    /// Answers `Page`. Routed by its first key; ends with the group's keys and then says where it would go on.
+    /// Lists keys in order. Answers `Page`. The query is routed by its start key. It stops at the end of that
+    /// range, and the page then names the key at which to continue.
     Scan(Scan<'a>),
-    /// Answers `Integer`: the keys of this group; those past their deadline but not yet purged count. `AnswerTooLong` while more than
-    /// `limits::SCAN_EXAMINED_MAX` would have to be looked at, as after a split: `Weigh` counts them in steps.
+    /// Counts the keys of the group, including expired keys that are not purged yet. Answers `Integer`.
+    ///
+    /// Fails with `AnswerTooLong` while more than `limits::SCAN_EXAMINED_MAX` keys are uncounted, as after a
+    /// split. The caller can then count them incrementally with `Weigh`.
     Count,
-    /// Answers `Values`: the version of each key, eight bytes, little-endian.
+    /// Reads the versions of several keys. Answers `Values`, with each version as eight little-endian bytes.
     Versions {
-        /// The keys.
+        /// The keys whose versions are read.
         keys: Vec<Slice<'a>>,
     },
-    /// `Count` of a group that serves exactly this span. One that serves more answers `AnswerTooLong`: `Weigh` counts a part of it.
-    /// Otherwise `WrongRange`.
+    /// Counts keys as `Count` does, provided that the group serves exactly this span.
+    ///
+    /// A group that serves a larger span fails with `AnswerTooLong`, and the caller can count the span with
+    /// `Weigh`. Any other group fails with `WrongRange`.
     CountSpan {
-        /// First key, included.
+        /// The inclusive lower bound of the span.
         start: Slice<'a>,
-        /// First key after it; None: to the end of the key space.
+        /// The exclusive upper bound of the span, or `None` for the end of the key space.
         end: Option<Slice<'a>>,
     },
-    /// Weighs the group's next keys, up to about `limits::SCAN_BYTES_MAX`. Answers `Values`: how many there were and their bytes,
-    /// values included (eight bytes each, little-endian), and where to go on, if that was not all. All keys of the group at once
-    /// (`u32::MAX`) need not be looked at.
+    /// Measures the number and size of the keys from `start` onwards, and stops after about
+    /// `limits::SCAN_BYTES_MAX`.
+    ///
+    /// Answers `Values` with three elements: the number of keys, their size in bytes including values, and
+    /// the key at which to continue, if any. The numbers are eight little-endian bytes each. If `keys` is
+    /// `u32::MAX` and the span is the whole range, the answer comes from the counters without a scan, unless
+    /// a recount is in progress.
     Weigh {
-        /// First key, included.
+        /// The inclusive lower bound of the keys to measure.
         start: Slice<'a>,
-        /// First key after them; None: to the end of the key space.
+        /// The exclusive upper bound of the keys to measure, or `None` for the end of the key space.
         end: Option<Slice<'a>>,
-        /// This many at most, and no more than `limits::SCAN_EXAMINED_MAX` that are looked at.
+        /// The maximum number of keys to measure. A scan never examines more than
+        /// `limits::SCAN_EXAMINED_MAX`.
         keys: u32,
     },
 }
 
-/// What to scan. Looks at no more than `limits::SCAN_EXAMINED_MAX` keys and `limits::LOOKED_BYTES_MAX`, and ends after
-/// `limits::SCAN_BYTES_MAX`.
+/// The parameters of a scan.
+///
+/// One scan examines at most `limits::SCAN_EXAMINED_MAX` keys and `limits::LOOKED_BYTES_MAX` bytes. It also
+/// stops once its results reach `limits::SCAN_BYTES_MAX`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan<'a> {
-    /// First key, included.
+    /// The inclusive lower bound of the scan.
     #[serde(borrow)]
     pub start: Slice<'a>,
-    /// First key after it; None: to the end.
+    /// The exclusive upper bound of the scan, or `None` for the end of the key space.
     pub end: Option<Slice<'a>>,
-    /// Only keys that match this glob.
+    /// A glob pattern that the returned keys must match, or `None` to return all keys.
     pub pattern: Option<Slice<'a>>,
-    /// Look at this many keys, whether they match or not.
+    /// The number of keys to examine, whether they match or not.
     pub examine: u32,
-    /// Return values too.
+    /// Whether to return the values as well as the keys.
     pub values: bool,
 }
 
 impl<'a> Query<'a> {
-    /// The bytes to send.
+    /// Encodes the query as the payload of a read request.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
 
-    /// Reads what was sent.
+    /// Decodes the payload of a read request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is not exactly one query that this version knows.
     pub fn decode(payload: &'a [u8]) -> Result<Query<'a>, Undecodable> {
         decode(body(payload)?)
     }
@@ -151,12 +172,13 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Evaluates an encoded query of a group that serves every key, at the leader's clock.
+/// Evaluates an encoded query at the leader's time `stamp`, for a group that serves every key.
 pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp) -> Queried {
     evaluate_within(state, query, stamp, Span::ALL)
 }
 
-/// Evaluates an encoded query, a `MultiGet` or an `Expiring`, of a group that serves these keys, at the leader's clock.
+/// Evaluates an encoded `Query`, `MultiGet` or `Expiring` at the leader's time `stamp`, for a group that
+/// serves the keys in `span`.
 pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, span: Span<'_>) -> Queried {
     let counters = Counters::load(state);
     let reader = Reader {
@@ -174,7 +196,8 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
     }
     let answer = match (Query::decode(query), MultiGet::decode(query)) {
         (Ok(query), _) if query.info().keys.are_within(span) => reader.answer(&query, &counters),
-        // The span was a range before a merge. No other range has its keys, so `WrongRange` would be asked about for ever.
+        // The span was a range of its own before a merge. No other range holds its keys, so after
+        // `WrongRange` the caller would retry forever.
         (Ok(Query::CountSpan { start, end }), _)
             if span.contains(start.0) && span.covers(Span::new(start, end)) =>
         {
@@ -192,7 +215,8 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
     }
 }
 
-/// Evaluates a query at the group's clock, which decides of every key whether it exists.
+/// Evaluates a query at the group clock, as a step of a transaction does. The clock never has to advance
+/// first, so this always returns an answer.
 pub(crate) fn evaluate_now<S: State + ?Sized>(
     state: &S,
     query: &Query<'_>,
@@ -213,18 +237,19 @@ pub(crate) fn evaluate_now<S: State + ?Sized>(
     }
 }
 
-/// A key's deadline lies between the group clock and the stamp: whether it exists is not yet decided.
+/// The signal that the group clock must advance before a read can be answered. A key's deadline lies between
+/// the group clock and the read's timestamp, so the log has not yet decided whether the key exists.
 pub(crate) struct AdvanceClock;
 
-/// What one query may cost.
+/// The limits on the cost of one query.
 struct Bounds {
-    /// Keys that it names.
+    /// The maximum number of keys that the query may name.
     keys: usize,
-    /// Keys that it counts.
+    /// The maximum number of uncounted keys that a `Count` may scan.
     counted: usize,
-    /// Bytes of values that `GetMany` answers with.
+    /// The maximum size in bytes of the values that a `GetMany` returns.
     values: usize,
-    /// Bytes of rows that a scan looks at.
+    /// The maximum number of row bytes that a scan examines.
     looked: usize,
 }
 
@@ -235,7 +260,8 @@ const OF_A_READ: Bounds = Bounds {
     looked: LOOKED_BYTES_MAX,
 };
 
-/// What a transaction's step answers is a part of the state when the transaction takes effect once: so these never change.
+/// The limits for a query within a transaction. They must never change, because a transaction inside a
+/// `Command::Once` stores its answers in the replicated state.
 const OF_A_STEP: Bounds = Bounds {
     keys: usize::MAX,
     counted: usize::MAX,
@@ -243,10 +269,10 @@ const OF_A_STEP: Bounds = Bounds {
     looked: usize::MAX,
 };
 
-/// Steps of comparing a key with a pattern that count as one byte looked at.
+/// The number of glob comparison steps that count as one examined byte.
 const COMPARED_PER_BYTE: usize = 16;
 
-/// Bytes that are looked at, at most, where only the beginning of a row is.
+/// The maximum number of bytes that count as examined when only the head of a row is read.
 const HEAD_BYTES: usize = 4096;
 
 pub(crate) struct Reader<'s, S: ?Sized> {
@@ -302,7 +328,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
         })
     }
 
-    /// The row of a key that exists, and what it says.
+    /// Returns the row of `key` both encoded and decoded, or `None` if the key does not exist.
     pub(crate) fn row(&self, key: &[u8]) -> Result<Option<(Bytes, Record)>, AdvanceClock> {
         let Some(row) = self.state.get(&user_row(key)) else {
             return Ok(None);
@@ -311,7 +337,8 @@ impl<S: State + ?Sized> Reader<'_, S> {
         Ok(self.is_live(&record)?.then_some((row, record)))
     }
 
-    /// The row of a key that exists. Adds the bytes that it looks at, also of one that expired.
+    /// Returns the encoded row of `key`, or `None` if the key does not exist. Adds the row's size to
+    /// `looked`, even if the key has expired.
     pub(crate) fn row_looking(&self, key: &[u8], looked: &mut usize) -> Result<Option<Bytes>, AdvanceClock> {
         let Some(row) = self.state.get(&user_row(key)) else {
             return Ok(None);
@@ -321,7 +348,8 @@ impl<S: State + ?Sized> Reader<'_, S> {
         Ok(self.is_live(&record)?.then_some(row))
     }
 
-    /// What the row of a key that exists says besides the value, and the length of that. Adds the bytes that it looks at.
+    /// Returns the record of `key` without its full value, and the length of that value. Returns `None` if
+    /// the key does not exist. Adds the examined bytes to `looked`.
     pub(crate) fn head(
         &self,
         key: &[u8],
@@ -348,7 +376,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
         Ok(self.row(key)?.map_or_else(Bytes::new, |(_, record)| record.value))
     }
 
-    /// None: they are too long together.
+    /// Returns the values of `keys`, or `None` if their total size exceeds the limit.
     fn get_many(&self, keys: &[Slice<'_>]) -> Result<Option<Vec<Option<Bytes>>>, AdvanceClock> {
         let (mut values, mut bytes) = (Vec::new(), 0);
         for key in keys {
@@ -440,20 +468,20 @@ impl<S: State + ?Sized> Reader<'_, S> {
     }
 }
 
-/// The answer of `Query::Weigh`.
+/// Encodes the answer to `Query::Weigh`.
 fn weighed(keys: u64, bytes: u64, next: Option<Bytes>) -> Bytes {
     let number = |number: u64| Some(Bytes::copy_from_slice(&number.to_le_bytes()));
     answer::values(&[number(keys), number(bytes), next])
 }
 
-/// A scan's answer while it is put together.
+/// A page of scan results that is being built.
 struct PageUnderWay<'a> {
     scan: &'a Scan<'a>,
     page: Page,
     examined: u32,
-    /// Of the rows found.
+    /// The size in bytes of the keys and values in the page.
     bytes: usize,
-    /// Of all rows.
+    /// The number of bytes examined so far, including rows that did not match.
     looked: usize,
     looked_max: usize,
 }
@@ -481,7 +509,7 @@ impl<'a> PageUnderWay<'a> {
         let looked = if self.scan.values { usize::MAX } else { HEAD_BYTES };
         self.looked += key.len() + value.len().min(looked);
         let pattern = self.scan.pattern;
-        // To compare costs up to the product of both lengths.
+        // In the worst case, glob matching costs the product of the pattern length and the key length.
         self.looked += pattern.map_or(0, |pattern| pattern.0.len() * key.len() / COMPARED_PER_BYTE);
         if !is_live || pattern.is_some_and(|pattern| !glob::matches(pattern.0, key)) {
             return;
@@ -492,7 +520,8 @@ impl<'a> PageUnderWay<'a> {
     }
 }
 
-/// The bytes from `start` to `end`, both included, negative ones counted from the end, cut to the value.
+/// Converts the inclusive offsets `start` and `end` to a byte range within a value of `length` bytes.
+/// Negative offsets count from the end, and the result is clipped to the value.
 fn byte_range(length: usize, start: i64, end: i64) -> std::ops::Range<usize> {
     let length = signed(length);
     if (start < 0 && end < 0 && start > end) || length == 0 {

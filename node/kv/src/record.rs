@@ -1,8 +1,11 @@
-//! The row of a user key: flags, version, deadline, value. Also the answer to `Query::Get`, unchanged and uncopied.
+//! The stored form of a user key's value: a format byte, flags, the version, an optional deadline and the
+//! value.
+//!
+//! The same bytes serve as the answer to `Query::Get`, so a read does not copy or convert the row.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Format of a row; at the same time the tag of an answer that is a row.
+/// The format byte of a row. It also identifies an answer as `Answer::Record`.
 pub(crate) const RECORD_FORMAT: u8 = 0x01;
 const HAS_DEADLINE: u8 = 0x01;
 
@@ -11,14 +14,14 @@ const HAS_DEADLINE: u8 = 0x01;
 pub struct Record {
     /// The group's version counter when the key was last written.
     pub version: u64,
-    /// Milliseconds since 1970 at which the key ceases to exist.
+    /// The time at which the key expires, in milliseconds since 1970, or `None` if it never expires.
     pub deadline: Option<u64>,
-    /// The value.
+    /// The key's value.
     pub value: Bytes,
 }
 
 impl Record {
-    /// Reads a row; None if it is not one.
+    /// Decodes a row. Returns `None` if `row` is not a valid record.
     pub fn decode(mut row: Bytes) -> Option<Record> {
         if row.len() < 10 || row[0] != RECORD_FORMAT || row[1] & !HAS_DEADLINE != 0 {
             return None;
@@ -38,10 +41,11 @@ impl Record {
         })
     }
 
-    /// Writes a row whose value is these parts, one after the other.
+    /// Encodes a row whose value is the concatenation of `parts`.
     pub(crate) fn encode(version: u64, deadline: Option<u64>, parts: &[&[u8]]) -> Bytes {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        // Exactly: `Bytes` keeps a spare byte only at the price of a second allocation, for as long as the row lives.
+        // Allocate the exact size. With spare capacity, `Bytes` needs a second allocation for as long as the
+        // row lives.
         let mut row = BytesMut::with_capacity(10 + 8 * usize::from(deadline.is_some()) + length);
         row.put_u8(RECORD_FORMAT);
         row.put_u8(if deadline.is_some() { HAS_DEADLINE } else { 0 });

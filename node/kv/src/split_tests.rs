@@ -1,4 +1,5 @@
-//! Ranges that split and merge at random, while keys are written and expire, hold what one plain map does.
+//! Tests that ranges which split and merge at random, while keys are written and expire, hold the same keys
+//! as a single map.
 
 use super::*;
 use crate::keyspace::split::{Totals, absorb, rows_of};
@@ -12,7 +13,7 @@ const KEYS: u8 = 12;
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
-/// Keys are one byte long.
+/// A simulated range whose keys are one byte long.
 struct Range {
     start: [u8; 1],
     end: [u8; 1],
@@ -27,7 +28,7 @@ impl Range {
         applier.finish();
     }
 
-    /// Purges, and counts what is not counted.
+    /// Purges expired keys and counts uncounted keys, as the node's upkeep does.
     fn keep_up(&mut self, now: u64) {
         let operations = Vec::new();
         self.run(now, &Command::String(StringCommand::Batch { operations }));
@@ -42,7 +43,7 @@ impl Range {
         }
     }
 
-    /// Gives away the rows of its keys from this one on.
+    /// Removes and returns the rows of the keys from `start` onwards.
     fn give(&mut self, start: &[u8]) -> Rows {
         let end = Some(&self.end[..]);
         let spans = rows_of(Span { start, end });
@@ -84,7 +85,8 @@ fn set(key: &[u8], lifetime: Lifetime) -> Command<'_> {
     })
 }
 
-/// The same on ranges and in a map of deadlines.
+/// Runs the same random operations on the ranges and on a reference map of deadlines, and compares the
+/// results.
 fn play(mut seed: u64) {
     let mut draw = |below: u8| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -133,8 +135,8 @@ fn play(mut seed: u64) {
 }
 
 fn check(range: &mut Range, map: &BTreeMap<u8, u64>, now: u64) {
-    range.keep_up(now); // the index is whole
-    range.keep_up(now); // and nothing is left that expired
+    range.keep_up(now); // Completes the deadline index.
+    range.keep_up(now); // Purges the remaining expired keys.
     let there: Vec<u8> = range
         .rows
         .keys()

@@ -1,4 +1,4 @@
-//! The state machine as a whole: what commands do, and that replicas agree however entries are batched.
+//! Tests the effects of commands, and that replicas reach the same state however the entries are batched.
 
 use super::*;
 use crate::limits::{FLUSH_KEYS_MAX, PURGE_KEYS_MAX};
@@ -67,7 +67,7 @@ fn versions(rows: &Rows, stamp: u64, names: &[&str]) -> Vec<Option<u64>> {
     }
 }
 
-/// Adds one to `n` and reads it, if `watched` is as it was.
+/// Runs a transaction that increments and reads `n` if the key `watched` still has `version`.
 fn counted(rows: &mut Rows, stamp: u64, watched: &str, version: Option<u64>) -> Answer {
     let add = StringCommand::Add {
         key: key("n"),
@@ -546,7 +546,7 @@ fn replay(history: &[Logged], batches: &[usize]) -> (Rows, Vec<Bytes>) {
     unreachable!("batches repeat")
 }
 
-/// The counters and the index say exactly what the rows say.
+/// Asserts that the counters and the deadline index match the rows exactly.
 fn check_rows(rows: &Rows) {
     let counters = state::Counters::load(rows);
     let mut index: Vec<Bytes> = rows
@@ -590,7 +590,7 @@ proptest! {
     }
 }
 
-/// A state with these keys, each its own value.
+/// Returns a state that holds `keys`, each with its own name as its value.
 fn rows_of(keys: &[&'static [u8]]) -> BTreeMap<Bytes, Bytes> {
     let mut rows = BTreeMap::new();
     let mut applier = Applier::begin(&mut rows);

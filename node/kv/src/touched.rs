@@ -1,5 +1,8 @@
-//! Which of a group's keys a request is about, for whoever looks where the load of a range lies. It decides nothing: where a
-//! request names several keys that may lie in different ranges, one of them stands for all.
+//! Extracts the keys that a request accesses, so that the node can sample how load is distributed within a
+//! range.
+//!
+//! The result is only used for statistics. If a request names several keys, one of them represents the
+//! request.
 
 use crate::command::Command;
 use crate::encoding::Slice;
@@ -10,28 +13,28 @@ use crate::query::Query;
 use crate::query::multi_get::MultiGet;
 use bytes::Bytes;
 
-/// Keys that one request is about.
+/// The key, or the span of keys, that represents one request in a load sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Touched<'a> {
-    /// The first one.
+    /// The accessed key, or the first key of the accessed span.
     pub first: &'a [u8],
-    /// It goes on from there up to this one, which is not among them; None: that was all.
+    /// The exclusive end of the accessed span, or `None` if the request counts only against `first`.
     pub end: Option<&'a [u8]>,
 }
 
-/// The same, kept for later.
+/// An owned copy of a [`Touched`], stored as a load sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Touch {
-    /// The first key.
+    /// The accessed key, or the first key of the accessed span.
     pub first: Bytes,
-    /// See [`Touched::end`].
+    /// The exclusive end of the accessed span. See [`Touched::end`].
     pub end: Option<Bytes>,
-    /// When, counted in requests.
+    /// The position of the request in the sequence of requests that were offered for sampling.
     pub number: u64,
 }
 
 impl<'a> Touched<'a> {
-    /// Copies the keys.
+    /// Copies the keys into an owned sample with the sequence number `number`.
     pub fn keep(self, number: u64) -> Touch {
         Touch {
             first: Bytes::copy_from_slice(self.first),
@@ -40,7 +43,7 @@ impl<'a> Touched<'a> {
         }
     }
 
-    /// By an encoded query. `draw` chooses one of several keys.
+    /// Returns the keys of an encoded query. The random number `draw` selects one key if there are several.
     pub fn by_query(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
         if let Ok(multi_get) = MultiGet::decode(payload) {
             return Touched::by_keys(Keys::list(&multi_get.keys, Access::Read), draw);
@@ -51,7 +54,7 @@ impl<'a> Touched<'a> {
         }
     }
 
-    /// Returns the keys of an encoded command. `draw` chooses one of several keys.
+    /// Returns the keys of an encoded command. The random number `draw` selects one key if there are several.
     pub fn by_command(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
         Touched::by_keys(Command::decode(payload).ok()?.info().keys, draw)
     }
@@ -59,7 +62,7 @@ impl<'a> Touched<'a> {
     fn by_keys(keys: Keys<'_, 'a>, draw: u64) -> Option<Touched<'a>> {
         match keys {
             Keys::Named(keys) => Some(key(keys.get(index(draw, keys.count())?)?.0.0)),
-            // A scan without an end reads one page, which lies where the scan starts.
+            // A scan without an end reads only one page, so it counts against its start key.
             Keys::Within(Span { start, end })
             | Keys::Exactly(Span { start, end })
             | Keys::From(Span { start, end }) => Some(Touched { first: start, end }),

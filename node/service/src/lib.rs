@@ -1,5 +1,12 @@
-//! The seam between gateways and the cluster: a gateway hands over a request with a ticket and gets one outcome.
-//! Implemented by `requests::Requests` (routing, forwarding, retries) and, for gateway tests, by one in-memory group.
+//! The interface between the gateways and the cluster.
+//!
+//! A gateway translates its protocol into encoded commands and queries of `flotilla_kv`, and submits each one
+//! to a [`Service`] as a [`Request`] with a ticket. The service answers every ticket with exactly one
+//! outcome. Gateways therefore know nothing about Raft, leaders or other nodes.
+//!
+//! In the server, `requests::Requests` implements the trait, and does the routing, forwarding and retries.
+//! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
+//! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]).
 
 pub mod slow;
 pub mod top;
@@ -11,52 +18,54 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Whom a request is for.
+/// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// The range that holds this user key, whichever that is by then: what names several keys that need not share a range
-    /// is cut into parts and its answers put together.
+    /// The range that holds this user key when the request runs. If a request names several keys that may lie
+    /// in different ranges, it is divided into parts and their answers are combined.
     Key(Bytes),
-    /// This group, whatever it holds.
+    /// A specific Raft group, whichever keys it holds.
     Group(GroupId),
 }
 
 /// Whether a request may change state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `payload` is an encoded `kv::Query`: a linearizable read.
+    /// A linearizable read. The payload is an encoded `flotilla_kv::Query`.
     Read,
-    /// `payload` is an encoded `kv::Command`: a proposal.
+    /// A write, which is proposed to the Raft log. The payload is an encoded `flotilla_kv::Command`.
     Write,
 }
 
-/// One request to one group.
+/// A read or a write for one range or group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Whom it is for.
+    /// The key or group to which the request is routed.
     pub target: Target,
-    /// Read or write.
+    /// Whether the request is a read or a write.
     pub kind: Kind,
-    /// For the state machine.
+    /// The encoded query or command for the state machine.
     pub payload: Bytes,
-    /// Give up after this long: a read is then refused, a write that may have been proposed is `Unknown`.
+    /// The time limit for the request. When it expires, a read is rejected, and a write that may have been
+    /// proposed gets the outcome `Unknown`.
     pub timeout: Duration,
 }
 
-/// A client, for whoever names it to an operator.
+/// The identity of a client, as the slow log and `top` show it to an operator.
 pub trait Caller: Send + Sync {
-    /// Where it called from.
+    /// Returns the client's remote address.
     fn address(&self) -> SocketAddr;
-    /// What it or its certificate calls it; may be empty.
+    /// Returns the name that the client has set, or the name in its certificate. It may be empty.
     fn name(&self) -> String;
 }
 
-/// What a request is part of, for the slow log. It changes nothing of what is done.
+/// The client command from which a request originates. It is recorded in the slow log, and does not affect
+/// how the request runs.
 #[derive(Clone, Default)]
 pub struct Source {
-    /// As the client's protocol names it.
+    /// The command's name in the client's protocol.
     pub command: &'static str,
-    /// None: no client of this node.
+    /// The client, or `None` if the request did not come from a client of this node.
     pub client: Option<Arc<dyn Caller>>,
 }
 
@@ -66,58 +75,66 @@ impl std::fmt::Debug for Source {
     }
 }
 
-/// A range as routing sees it.
+/// An entry of the route table: a range's bounds and its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeRoute {
-    /// The group that serves it.
+    /// The Raft group that serves the range.
     pub group: GroupId,
-    /// First key, included.
+    /// The inclusive lower bound of the range.
     pub start: Bytes,
-    /// First key after it; None: to the end of the key space.
+    /// The exclusive upper bound of the range, or `None` for the end of the key space.
     pub end: Option<Bytes>,
 }
 
-/// Takes requests. Cheap to share; never blocks.
+/// The handle through which gateways submit requests to the cluster. It is cheap to share, and submitting
+/// never blocks.
 pub trait Service: Send + Sync {
-    /// Hands over a request; the ticket is answered exactly once with kv's encoded answer, a refusal or `Unknown`.
+    /// Submits a request. The ticket is answered exactly once, with the state machine's encoded answer, a
+    /// rejection or `Unknown`.
     fn submit(&self, request: Request, ticket: Ticket);
-    /// The same for a client's command.
+    /// Submits a request as `submit` does, and attributes it to a client's command in the slow log.
     fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
         let _ = source;
         self.submit(request, ticket);
     }
-    /// The group that serves this user key, as far as is known now. Use it to batch keys of one command by group.
+    /// Returns the group that serves `key` according to the current route table. Use it to batch the keys of
+    /// one command by group.
     fn group_of(&self, key: &[u8]) -> GroupId;
-    /// All ranges in key order, as far as is known now; together they hold every key.
+    /// Returns all ranges of the current route table in key order. Together they cover every key.
     fn ranges(&self) -> Vec<RangeRoute>;
-    /// Changes when `group_of` does for some key.
+    /// Returns a version of the route table, which changes whenever the result of `group_of` changes for some
+    /// key.
     fn layout(&self) -> u64;
-    /// How many followers of its range have a write for certain once it is answered, whichever range that is.
+    /// Returns the number of followers that are guaranteed to hold a write once it is acknowledged, in any
+    /// range.
     fn certain_followers(&self) -> usize {
         0
     }
-    /// Whether commands may be sent that need these rules, because all nodes of the cluster apply them alike. Ask it only for one
-    /// that is sent then: from the first yes on, nodes with older rules are kept out. That once, it waits for the disk.
+    /// Returns `true` if all nodes of the cluster have the feature level `rules`, so commands of that level
+    /// may be sent.
+    ///
+    /// Call this only for a command that will then be sent, because once it has returned `true`, nodes with a
+    /// lower level are rejected from the cluster. That first time, the call waits for a disk write.
     fn allows(&self, rules: u16) -> bool {
         let _ = rules;
         true
     }
 }
 
-/// One answer for one waiter.
+/// An answer sink that passes a single outcome to a waiting task.
 struct Once(Mutex<Option<oneshot::Sender<Outcome>>>);
 
 impl AnswerSink for Once {
     fn answer(&self, _number: u64, outcome: Outcome) {
         let waiter = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(waiter) = waiter {
-            // It may have stopped waiting.
+            // Ignore the error, because the receiver may have stopped waiting.
             let _ = waiter.send(outcome);
         }
     }
 }
 
-/// Hands over a request and waits for its outcome.
+/// Submits a request and waits for its outcome. Returns `None` if the ticket is dropped without an answer.
 pub async fn ask(service: &Arc<dyn Service>, request: Request) -> Option<Outcome> {
     let (waiter, answer) = oneshot::channel();
     let sink = Arc::new(Once(Mutex::new(Some(waiter))));
@@ -125,7 +142,7 @@ pub async fn ask(service: &Arc<dyn Service>, request: Request) -> Option<Outcome
     answer.await.ok()
 }
 
-/// A ticket for an answer that nobody waits for.
+/// Returns a ticket that discards its answer.
 pub fn unheard() -> Ticket {
     let sink = Arc::new(Once(Mutex::new(None)));
     Ticket { sink, number: 0 }

@@ -1,5 +1,7 @@
-//! The slow log: the last requests of clients that took longer than `log.slow`, each with where its time went. `flotilla slow` and
-//! SLOWLOG read it; the node's log gets one of them a second at most.
+//! The slow log, which holds the most recent client requests that took longer than `log.slow`.
+//!
+//! Each entry records the time that the request spent in each stage. `flotilla slow` and SLOWLOG read the
+//! entries. At most one entry per second is also written to the node's log.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -9,41 +11,42 @@ use std::time::{Duration, Instant};
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::slow";
 
-/// So many are kept, as in Redis.
+/// The number of entries that the slow log keeps, as in Redis.
 const KEPT: usize = 128;
-/// So much of a key is shown.
+/// The maximum number of bytes of a key that are shown.
 const KEY_BYTES: usize = 48;
-/// Between two lines of the log: whatever holds up one request holds up thousands.
+/// The minimum interval between two log lines, because one stall makes thousands of requests slow.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A slow request. Sent as JSON, so fields may be added.
+/// An entry of the slow log. It is sent as JSON, so fields can be added compatibly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Slow {
-    /// Counted from 0 since the node's start.
+    /// The entry's sequence number, counted from 0 since the node started.
     pub id: u64,
-    /// When it ended, in milliseconds since 1970.
+    /// The time at which the request completed, in milliseconds since 1970.
     pub at: u64,
     pub micros: u64,
     pub command: String,
-    /// Its first one, shortened.
+    /// The request's first key, truncated for display.
     pub key: Option<String>,
-    /// As the label `code` of the metrics.
+    /// The request's outcome, with the same values as the metrics label `code`.
     pub outcome: String,
     pub range: u64,
-    /// Where it was measured.
+    /// The ID of the node that measured the request.
     pub node: u64,
-    /// Where it was at the end; None: it waited to be sent again.
+    /// The node to which the request was last sent, or `None` if it was waiting for a retry when it
+    /// completed.
     pub leader: Option<u64>,
-    /// Its address; None: another node sent it on.
+    /// The client's address, or `None` if another node forwarded the request.
     pub client: Option<String>,
     pub client_name: Option<String>,
-    /// Microseconds by stage, in their order.
+    /// The name of each stage with the microseconds spent in it, in order.
     pub stages: Vec<(String, u64)>,
 }
 
 impl Slow {
-    /// `queue 0.1ms, durable 212.0ms`
+    /// Formats the time spent in each stage, for example `queue 0.1ms, durable 212.0ms`.
     pub fn stages_text(&self) -> String {
         let stages = self.stages.iter();
         let stages = stages.map(|(name, micros)| format!("{name} {}", milliseconds(*micros)));
@@ -51,12 +54,12 @@ impl Slow {
     }
 }
 
-/// `212.0ms`
+/// Formats a number of microseconds as milliseconds, for example `212.0ms`.
 pub fn milliseconds(micros: u64) -> String {
     format!("{:.1}ms", micros as f64 / 1000.0)
 }
 
-/// The beginning of a key, as text.
+/// Returns `key` as escaped text, truncated to its first 48 bytes.
 pub fn shortened(key: &[u8]) -> String {
     match key.split_at_checked(KEY_BYTES) {
         Some((first, [_, ..])) => format!("{}...", escape(first)),
@@ -64,10 +67,10 @@ pub fn shortened(key: &[u8]) -> String {
     }
 }
 
-/// One node's slow log. The default one keeps nothing.
+/// The slow log of one node. With the default value, no request counts as slow.
 #[derive(Debug, Default)]
 pub struct SlowLog {
-    /// Zero: nothing is slow.
+    /// The duration from which a request counts as slow. Zero disables the slow log.
     limit: Duration,
     logs_keys: bool,
     kept: Mutex<Kept>,
@@ -75,19 +78,20 @@ pub struct SlowLog {
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// The newest first.
+    /// The retained entries, newest first.
     requests: VecDeque<Slow>,
     next: u64,
-    /// When the log was last told of one, and the id after that one's.
+    /// The time of the last log line, and the ID that follows the entry in that line.
     told: Option<(Instant, u64)>,
 }
 
 impl SlowLog {
-    /// Returns the option `log.keys`.
+    /// Returns `true` if log lines may contain keys (the option `log.keys`).
     pub fn logs_keys(&self) -> bool {
         self.logs_keys
     }
 
+    /// Creates a slow log for requests that take at least `limit`. A zero `limit` disables it.
     pub fn new(limit: Duration, logs_keys: bool) -> SlowLog {
         SlowLog {
             limit,
@@ -96,10 +100,13 @@ impl SlowLog {
         }
     }
 
+    /// Returns `true` if a request of duration `took` belongs in the slow log.
     pub fn is_slow(&self, took: Duration) -> bool {
         took >= self.limit && !self.limit.is_zero()
     }
 
+    /// Assigns an ID to a slow request and records it. Also logs it, unless another was logged in the last
+    /// second.
     pub fn note(&self, mut slow: Slow) {
         let mut kept = self.kept();
         slow.id = kept.next;
@@ -112,12 +119,12 @@ impl SlowLog {
         kept.requests.push_front(slow);
     }
 
-    /// The newest first.
+    /// Returns the retained entries, newest first.
     pub fn requests(&self) -> Vec<Slow> {
         self.kept().requests.iter().cloned().collect()
     }
 
-    /// The same, and they are forgotten.
+    /// Removes and returns all entries, newest first.
     pub fn take(&self) -> Vec<Slow> {
         self.kept().requests.drain(..).collect()
     }
@@ -134,7 +141,7 @@ impl SlowLog {
             client = slow.client.as_deref(),
             stages = slow.stages_text(),
             not_logged = (not_logged > 0).then_some(not_logged),
-            "a slow request"
+            "slow request"
         );
     }
 
@@ -143,7 +150,7 @@ impl SlowLog {
     }
 }
 
-/// Printable text stays; control characters, backslashes and whatever is not UTF-8 are written as escapes.
+/// Converts bytes to printable text, escaping control characters, backslashes and invalid UTF-8.
 pub fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

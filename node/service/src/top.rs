@@ -1,5 +1,7 @@
-//! The hottest keys, tags and clients at this node's gateways, from commands drawn at random. The busier the node, the fewer of its
-//! commands are drawn, and each stands for more: one that is not costs a random number.
+//! Estimates the busiest keys, tags and clients at this node's gateways from a random sample of commands.
+//!
+//! The busier the node is, the lower the sampling rate and the higher the weight of each sample. A command
+//! that is not sampled costs only one random number.
 
 use crate::Caller;
 use crate::slow::shortened;
@@ -12,21 +14,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Rates are of so many seconds.
+/// The number of seconds over which rates are averaged.
 const SECONDS: usize = 10;
-/// With so many samples in a second, half as many commands are drawn from then on.
+/// The number of samples within one second after which the sampling rate is halved.
 const MANY: usize = 256;
-/// What was drawn less often may have been by chance.
+/// The minimum number of samples for an entry to be reported. Fewer samples could be due to chance.
 const SIGNIFICANT: u32 = 4;
-/// So many of each kind are told.
+/// The maximum number of keys, of tags and of clients in a report.
 const TOLD: usize = 100;
 
-/// Samples of one node's commands.
+/// The sampler of one node's client commands.
 #[derive(Default)]
 pub struct Top {
-    /// One command in 2 to the power of this is drawn.
+    /// The sampling rate as an exponent: one command in `2^rarity` is sampled.
     rarity: AtomicU32,
-    /// The last one is still filled.
+    /// The start time and the samples of each recent second. The last element is still being filled.
     seconds: Mutex<VecDeque<(Instant, Vec<Sample>)>>,
 }
 
@@ -36,30 +38,31 @@ struct Sample {
     tag: Option<Name>,
     client: Arc<dyn Caller>,
     is_write: bool,
-    /// It stands for so many commands.
+    /// The number of commands that this sample represents.
     weight: u32,
 }
 
-/// A key as it is shown, and a hash that tells long ones apart.
+/// A key's truncated display text, and a hash that distinguishes long keys with the same prefix.
 type Name = (String, u64);
 
-/// What is used most, first. Sent as JSON, so fields may be added.
+/// A report of the busiest keys, tags and clients, each in descending order. It is sent as JSON, so fields
+/// can be added compatibly.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hottest {
-    /// Commands with a key, per second.
+    /// The total rate of commands that name a key, per second.
     pub all: f64,
     pub keys: Vec<Hot>,
     pub tags: Vec<Hot>,
     pub clients: Vec<Hot>,
 }
 
-/// A key, a tag or a client, and its commands per second.
+/// A key, a tag or a client, with its reads and writes per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hot {
     pub name: String,
-    /// Of the whole key.
+    /// The hash of the whole key or tag, because `name` may be truncated. It is 0 for a client.
     pub(crate) hash: u64,
     pub reads: f64,
     pub writes: f64,
@@ -93,6 +96,7 @@ impl Hottest {
 }
 
 impl Hot {
+    /// Returns the sum of reads and writes per second.
     pub fn requests(&self) -> f64 {
         self.reads + self.writes
     }
@@ -105,13 +109,14 @@ impl std::fmt::Debug for Top {
 }
 
 impl Top {
-    /// Whether a command is drawn: then a number to choose one of its keys with.
+    /// Decides whether to sample a command. If so, returns a random number with which to choose one of its
+    /// keys.
     pub fn draw(&self) -> Option<usize> {
         let number = random();
         (number.leading_zeros() >= self.rarity.load(Ordering::Relaxed)).then_some((number >> 8) as usize)
     }
 
-    /// Takes a command that was drawn.
+    /// Records a command that `draw` selected.
     pub fn note(&self, key: &[u8], is_write: bool, client: Arc<dyn Caller>) {
         let name = |key: &[u8]| (shortened(key), xxh3_64(key));
         let mut seconds = self.seconds();
@@ -131,7 +136,7 @@ impl Top {
         }
     }
 
-    /// Another second begins.
+    /// Starts the next one-second interval, and raises the sampling rate if the last one had too few samples.
     pub fn tick(&self, now: Instant) {
         let mut seconds = self.seconds();
         let drawn = seconds.back().map_or(0, |(_, samples)| samples.len());
@@ -145,6 +150,7 @@ impl Top {
         seconds.push_back((now, Vec::new()));
     }
 
+    /// Returns the busiest keys, tags and clients of the last ten seconds.
     pub fn hottest(&self, now: Instant) -> Hottest {
         let seconds = self.seconds().clone();
         let Some((since, _)) = seconds.front() else {
@@ -174,7 +180,7 @@ impl Top {
     }
 }
 
-/// A program has many connections: its host, and the name that it gives them.
+/// Returns a label that groups the connections of one client program: its IP address and its client name.
 fn program(client: &dyn Caller) -> String {
     let program = format!(
         "{} {}",
@@ -191,7 +197,7 @@ fn ranked<'a>(samples: impl Iterator<Item = (Name, &'a Sample)>, seconds: f64) -
         *count += 1;
         weights[usize::from(sample.is_write)] += f64::from(sample.weight);
     }
-    // Where every command was drawn, nothing is by chance.
+    // If every command was sampled, the count is exact, so even a rare entry is kept.
     counts
         .retain(|_, (count, [reads, writes])| *count >= SIGNIFICANT || *reads + *writes == f64::from(*count));
     let hot = |((name, hash), (_, [reads, writes])): (Name, (u32, [f64; 2]))| Hot {
@@ -206,7 +212,8 @@ fn ranked<'a>(samples: impl Iterator<Item = (Name, &'a Sample)>, seconds: f64) -
     hot
 }
 
-/// Marsaglia's xorshift: every n-th command would be the same one of a client that goes round in circles.
+/// Returns a pseudorandom number (Marsaglia's xorshift). Sampling every n-th command instead would always
+/// pick the same command from a client that repeats a fixed sequence.
 fn random() -> u64 {
     thread_local!(static STATE: Cell<u64> = const { Cell::new(0x9e37_79b9_7f4a_7c15) });
     let mut state = STATE.get();

@@ -1,5 +1,8 @@
-//! Audits while a group's log is applied: this replica's checksum, what the others found, and the row that says it is barred.
-//! [`Audits`] tells other threads what became of them; what follows from it is theirs to do.
+//! Applies the log entries of audits (`range_ops/audit.rs`).
+//!
+//! This module computes the local replica's checksum, compares it with those of the other replicas, and
+//! stores the row that marks a replica as quarantined (barred). [`Audits`] reports the results to other
+//! threads, which act on them.
 
 use super::{Batch, Local, Rows};
 use crate::kv::{Failure, State, answer};
@@ -11,90 +14,92 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use store_redb::WorkerState;
 
-/// The row that says that the replica is barred, among those that a group keeps for itself. It is this replica's alone.
+/// The key of the internal row that marks the replica as quarantined. The row is local to this replica.
 const BARRED: &[u8] = &[0x00, 0x02];
 
-/// Why a replica is barred.
+/// The reason why a replica is quarantined (barred).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Barred {
-    /// The audit that found it, by the index of its first entry.
+    /// The ID of the audit that found the difference, which is the index of its first log entry.
     pub audit: u64,
-    /// When, in milliseconds since 1970.
+    /// The time at which the audit completed, in milliseconds since 1970.
     pub at: u64,
-    /// The checksum of its state.
+    /// The checksum of this replica's state.
     pub own: u128,
-    /// That of most members.
+    /// The checksum on which a majority of the members agree.
     pub others: u128,
 }
 
-/// How a range's last audit ended.
+/// The result of a range's most recent audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Audited {
-    /// When, in milliseconds since 1970.
+    /// The time at which the audit completed, in milliseconds since 1970.
     pub at: u64,
-    /// What it found.
+    /// The result of comparing this replica with the others.
     pub verdict: Verdict,
 }
 
-/// Something that a replica here found. Told on its worker's thread, also by a replay after a restart.
+/// An audit event of a local replica. It is reported on the worker's thread, and again if the log is replayed
+/// after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// It has summed up its state: the other members are to know.
+    /// The replica has computed its checksum, which must now be sent to the other members.
     Summed {
-        /// The group.
+        /// The audited group.
         group: GroupId,
-        /// The audit.
+        /// The audit's ID.
         audit: u64,
-        /// Its replica here.
+        /// The ID of the group's replica on this node.
         replica: ReplicaId,
-        /// Its checksum.
+        /// The checksum of the replica's state.
         sum: u128,
     },
-    /// An audit has ended.
+    /// An audit has reached a verdict.
     Ended {
-        /// The group.
+        /// The audited group.
         group: GroupId,
-        /// The audit.
+        /// The audit's ID.
         audit: u64,
-        /// How.
+        /// The result of comparing this replica with the others.
         verdict: Verdict,
     },
 }
 
 type Listener = Box<dyn Fn(Finding) + Send>;
 
-/// What the replicas of this node found, for all who want to know.
+/// The audit results of this node's replicas, shared between the workers and the rest of the node.
 #[derive(Default)]
 pub struct Audits(Mutex<AuditState>);
 
 #[derive(Default)]
 struct AuditState {
     listener: Option<Listener>,
-    /// Found before anybody listened.
+    /// The findings that were reported before a listener was registered.
     waiting: Vec<Finding>,
     ended: BTreeMap<GroupId, Audited>,
     barred: BTreeMap<GroupId, Barred>,
 }
 
 impl Audits {
-    /// Tells all findings so far, and every one from now on. The listener must not block.
+    /// Registers `listener`, and calls it with all queued findings and every future one. The listener must
+    /// not block.
     pub fn tell(&self, listener: impl Fn(Finding) + Send + 'static) {
         let mut board = self.lock();
         board.waiting.drain(..).for_each(&listener);
         board.listener = Some(Box::new(listener));
     }
 
-    /// How the last audit of each range here ended, since the start.
+    /// Returns the result of the last audit of each local range since the process started.
     pub fn ended(&self) -> BTreeMap<GroupId, Audited> {
         self.lock().ended.clone()
     }
 
-    /// The replicas here that are barred.
+    /// Returns the quarantined (barred) replicas of this node.
     pub fn barred(&self) -> BTreeMap<GroupId, Barred> {
         self.lock().barred.clone()
     }
 
-    /// What nobody was told.
+    /// Removes and returns the findings that no listener has received.
     #[cfg(test)]
     pub(super) fn take(&self) -> Vec<Finding> {
         std::mem::take(&mut self.lock().waiting)
@@ -127,7 +132,7 @@ impl Audits {
     }
 }
 
-/// The step of an audit that an entry orders, and its stamp.
+/// Returns the timestamp and payload of `entry` if it belongs to an audit.
 pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     match &entry.payload {
         Payload::Command(stamp, payload) if is_audit(payload) => Some((*stamp, payload)),
@@ -135,14 +140,14 @@ pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     }
 }
 
-/// Why the replica is barred, as its state says.
+/// Loads the reason for the replica's quarantine, or `None` if it is not quarantined.
 pub(super) fn load_barred(rows: &Rows<'_>) -> Option<Barred> {
     let row = rows.get(BARRED)?;
     Some(postcard::from_bytes(&row).expect("rows are checked when they are read"))
 }
 
 impl Local {
-    /// Applies an entry of an audit.
+    /// Applies an entry of an audit, and returns the encoded answer.
     pub(super) fn audit(
         &mut self,
         here: NodeId,
@@ -174,13 +179,15 @@ impl Local {
         }
     }
 
-    /// It will be barred as soon as its worker hears of it; until then no other audit says so again.
+    /// Returns `true` if the last audit found that this replica differs. Its worker will quarantine it
+    /// shortly, and until then it joins no new audit, so the difference is not reported twice.
     fn is_condemned(&self) -> bool {
         let verdict = self.audited.map(|(_, audited)| audited.verdict);
         matches!(verdict, Some(Verdict::Differs { .. }))
     }
 
-    /// Adds a piece to this replica's checksum. None: it has not seen all that comes before.
+    /// Adds one piece of the state to this replica's checksum. Returns `None` if the replica missed an
+    /// earlier piece.
     fn sum_up(
         &mut self,
         here: NodeId,
@@ -239,7 +246,7 @@ impl Local {
         });
     }
 
-    /// From now on the state itself says that it is not to be trusted, and why.
+    /// Quarantines the replica, and records the reason in its rows so that the quarantine survives a restart.
     pub(super) fn bar(&mut self, state: &mut WorkerState, applied: EntryId, audits: &Audits) {
         let group = self.range.group;
         let barred = match self.audited {
@@ -255,7 +262,7 @@ impl Local {
                 own,
                 others,
             },
-            _ => Barred::default(), // somebody else wants it
+            _ => Barred::default(), // The quarantine was not caused by an audit.
         };
         let row = postcard::to_allocvec(&barred).expect("plain data always has a byte form");
         Rows { state, group }.put(Bytes::from_static(BARRED), row.into());
@@ -264,7 +271,8 @@ impl Local {
         self.is_barred = true;
     }
 
-    /// An entry that is no command for the rows moves the group's clock all the same.
+    /// Applies only the timestamp of an entry. Splits, merges and audits advance the group clock as other
+    /// entries do.
     pub(super) fn pass(&mut self, stamp: Stamp, state: &mut WorkerState) {
         let group = self.range.group;
         let mut rows = Rows { state, group };

@@ -1,5 +1,5 @@
-//! Audits over a real store: the checksum is that of the state, whatever became of the process that holds it, and a state
-//! that is different is found and stays barred.
+//! Tests audits on a real store. The checksum must depend only on the state, even across restarts, and a
+//! replica that differs must be detected and stay quarantined.
 
 use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};
 use super::*;
@@ -8,11 +8,11 @@ use crate::range_ops::audit::{Answer, Step, Verdict};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-/// So small that an audit has many pieces.
+/// A piece size that is small enough to give an audit many pieces.
 const PIECE_BYTES: u32 = 600;
 const KEYS: usize = 40;
 
-/// What happens to a replica while it applies a log.
+/// An event that interrupts a replica while it applies a log.
 #[derive(Clone, Debug)]
 enum Event {
     Apply(usize),
@@ -29,7 +29,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     proptest::collection::vec(event, 0..40)
 }
 
-/// Writes of keys that live for ever or for a moment, and a look at what may have expired.
+/// Generates writes of permanent and short-lived keys, and empty batches that purge expired keys.
 fn commands() -> impl Strategy<Value = Vec<Bytes>> {
     let lifetime = prop_oneof![
         Just(Lifetime::Forever),
@@ -50,7 +50,7 @@ impl Played {
         Answer::decode(answers.last().expect("one answer per entry")).expect("an answer")
     }
 
-    /// A whole audit, with these commands between its pieces.
+    /// Runs a complete audit, with commands from `between` interleaved between its pieces.
     fn audit(&mut self, between: &mut impl Iterator<Item = Bytes>) {
         let (mut audit, mut from) = (0, Vec::new());
         loop {
@@ -75,7 +75,7 @@ impl Played {
         }
     }
 
-    /// A process with this log that has applied nothing.
+    /// Returns a replica that holds `log` but has applied none of it.
     fn follower(log: &[Entry]) -> Played {
         let mut played = Played::new();
         let commands = log.iter().map(|entry| match &entry.payload {
@@ -87,7 +87,7 @@ impl Played {
         played
     }
 
-    /// Audits that ended since the last look.
+    /// Returns the checksums that were completed since the last call, by audit ID.
     fn sums(&self) -> BTreeMap<u64, u128> {
         let found = self.machine.watch.audits.take().into_iter();
         let sums = found.filter_map(|finding| match finding {
@@ -108,7 +108,8 @@ impl Played {
     }
 }
 
-/// A log with audits, splits and deadlines, and what an undisturbed replica found.
+/// Returns a log with audits, splits and deadlines, and the checksums that an uninterrupted replica computed
+/// from it.
 fn leader(commands: Vec<Bytes>, split: &Index) -> (Vec<Entry>, BTreeMap<u64, u128>) {
     let mut leader = Played::new();
     let mut commands = commands.into_iter();
@@ -176,7 +177,8 @@ fn a_state_that_is_different_is_found_and_is_barred_from_the_next_checkpoint_on(
     played.audit(&mut std::iter::empty());
     let (audit, own) = played.sums().pop_first().expect("another audit");
     assert_ne!(own, right);
-    // Its range has a single replica: one of three is what `audit` tests. Here it hears a verdict about itself.
+    // This range has a single replica, so the test injects a verdict against it. The tests of
+    // `range_ops::audit` cover one differing replica among three.
     let others = 5;
     let local = played.machine.groups.get_mut(&PARENT).expect("it is open");
     let verdict = Verdict::Differs { own, others };

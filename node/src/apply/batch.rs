@@ -1,19 +1,20 @@
-//! Which state machine a group is: the meta group has one of its own, all others hold keys. Both keep the group's clock in
-//! the same row, so a stamp means the same in each.
+//! Selects the state machine for a group. The meta group has its own, and all other groups store user keys.
+//!
+//! Both state machines keep the group clock in the same row, so a timestamp has the same meaning in each.
 
 use crate::kv::{self, RangeStats, Span, State};
 use crate::meta;
 use bytes::Bytes;
 use multiraft::{GroupId, Queried, Stamp};
 
-/// A batch of entries of one group, being applied.
+/// A batch of one group's entries that is being applied.
 pub(super) enum Batch<'s, S: State + ?Sized> {
     Keys(kv::Applier<'s, S>),
     Meta(meta::Applier<'s, S>),
 }
 
 impl<'s, S: State + ?Sized> Batch<'s, S> {
-    /// Begins a batch.
+    /// Begins a batch in the state machine that `group` uses.
     pub(super) fn begin(group: GroupId, rows: &'s mut S, span: Span<'s>) -> Self {
         match group {
             GroupId::META => Batch::Meta(meta::Applier::begin(rows)),
@@ -21,7 +22,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
         }
     }
 
-    /// An entry with a command: its answer.
+    /// Applies an entry with a command, and returns the encoded answer.
     pub(super) fn command(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
         match self {
             Batch::Keys(applier) => applier.command(stamp, payload),
@@ -29,7 +30,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
         }
     }
 
-    /// An entry without one.
+    /// Applies the timestamp of an entry that has no command.
     pub(super) fn stamp(&mut self, stamp: Stamp) {
         match self {
             Batch::Keys(applier) => applier.stamp(stamp),
@@ -37,7 +38,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
         }
     }
 
-    /// Ends the batch.
+    /// Finishes the batch, and returns the range's statistics. They are empty for the meta group.
     pub(super) fn finish(self) -> RangeStats {
         match self {
             Batch::Keys(applier) => applier.finish(),
@@ -54,7 +55,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
     }
 }
 
-/// Evaluates a query of the group's own kind.
+/// Evaluates a query in the state machine that `group` uses.
 pub(super) fn evaluate<S: State + ?Sized>(
     group: GroupId,
     rows: &S,

@@ -16,18 +16,19 @@ use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
 use store_redb::WorkerState;
 
-/// The bytes of large values that one pass loads. A reader's own limit does not hold, because missing rows seem to be empty.
+/// The maximum bytes of large values that one pass loads. The reader's own size limit has no effect here,
+/// because rows that are not loaded appear absent.
 const LARGE_BYTES_MAX: usize = 16 << 20;
 
-/// The bytes of the meta group's rows that are loaded before its entries are applied.
+/// The maximum bytes of the meta group's rows that are loaded before its entries are applied.
 const META_BYTES_MAX: usize = 1 << 20;
 
-/// The first key behind the rows that a group keeps for itself, such as its counters and the state of a merge.
+/// The exclusive upper bound of a group's internal rows, such as its counters and the state of a merge.
 const OWN_ROWS_END: &[u8] = &[0x01];
 
 const READ_ONLY: &str = "cached rows are only read";
 
-/// The rows of one group that are in memory.
+/// A read-only view of those rows of one group that are in memory.
 pub(super) struct CachedRows<'s> {
     state: &'s WorkerState,
     group: GroupId,
@@ -47,7 +48,7 @@ impl<'s> CachedRows<'s> {
         }
     }
 
-    /// Returns the last load that the reads have queued, if any, as the error.
+    /// Finishes the pass. Returns the last queued load as the error if any row was missing.
     pub(super) fn finish(self) -> Result<(), LoadId> {
         self.missed.get().map_or(Ok(()), Err)
     }
@@ -59,7 +60,7 @@ impl<'s> CachedRows<'s> {
         })
     }
 
-    /// Reads the rows from `start` to `end`, up to the first one beyond `bytes`.
+    /// Reads the rows from `start` to `end`, and stops at the first row after `bytes` bytes.
     fn prefetch(&self, start: &[u8], end: Option<&[u8]>, bytes: usize) {
         let mut passed = 0;
         self.or_absent(self.state.try_scan(self.group, start, end, &mut |key, value| {
@@ -121,7 +122,7 @@ impl State for CachedRows<'_> {
 }
 
 impl Local {
-    /// Answers a read if the `unapplied` entries cannot change its answer (`kv/pending.rs`).
+    /// Answers a read if the `unapplied` entries cannot change its answer (`node/kv/src/pending.rs`).
     pub(super) fn evaluate_ahead(
         &mut self,
         rows: &CachedRows<'_>,
@@ -152,7 +153,7 @@ impl Local {
     /// Reads the rows that applying `entries` will read.
     pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry]) {
         if self.range.group == GroupId::META {
-            // The rows that a command reads depend on other rows, and the group is small.
+            // Load the whole meta group. It is small, and the rows that a command reads depend on other rows.
             return rows.prefetch(&[], None, META_BYTES_MAX);
         }
         let span = self.range.span();

@@ -1,4 +1,5 @@
-//! The machine over a real store with a cold cache. The tests run the store's steps themselves.
+//! Tests the state machine on a real store with a cold cache. The tests run the store's background steps
+//! themselves.
 
 use super::tests::{birth, watch};
 use super::*;

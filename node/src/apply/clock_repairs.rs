@@ -1,5 +1,7 @@
-//! Applies the log of a range whose clock is being repaired or was repaired (`kv/clock_repair.rs`). It removes the number of
-//! repairs from each stamp, so the rest of the state machine sees only times, and it rejects commands during a repair.
+//! Applies the log of a range whose clock is being repaired or was repaired (`node/kv/src/clock_repair.rs`).
+//!
+//! This module removes the repair count from each timestamp, so the rest of the state machine sees only
+//! times. It also rejects commands while a repair is in progress.
 
 use super::{Local, Machine, Rows, lock};
 use crate::kv::clock_repair::{Repair, Repairs};
@@ -10,7 +12,7 @@ use bytes::Bytes;
 use multiraft::{Entry, GroupId, Payload, Stamp};
 use std::sync::atomic::Ordering;
 
-/// Returns the repair that an entry orders, and the entry's stamp.
+/// Returns the timestamp of `entry` and the repair that it holds, or `None` if it is not a repair.
 fn ordered(entry: &Entry) -> Option<(Stamp, Repair)> {
     match &entry.payload {
         Payload::Command(stamp, payload) => Some((*stamp, Repair::decode(payload)?)),
@@ -23,7 +25,7 @@ fn is_step(payload: &[u8]) -> bool {
     matches!(Command::decode(payload), Ok(Command::String(StringCommand::Batch { operations })) if operations.is_empty())
 }
 
-/// Returns the entry with its time in place of its stamp.
+/// Returns a copy of `entry` whose timestamp is a plain time, without the repair count.
 fn with_time(entry: &Entry, repairs: &Repairs) -> Entry {
     let mut entry = entry.clone();
     if let Payload::Command(stamp, _) | Payload::Noop(stamp) = &mut entry.payload {
@@ -33,7 +35,7 @@ fn with_time(entry: &Entry, repairs: &Repairs) -> Entry {
 }
 
 impl Machine {
-    /// Applies entries as the log has them.
+    /// Applies entries as they are stored in the log, where timestamps may carry a repair count.
     pub(super) fn apply_stamped(&mut self, group: GroupId, mut entries: &[Entry], answers: &mut Vec<Bytes>) {
         while let Some(first) = entries.first() {
             let repairs = &self.groups[&group].repairs;
@@ -64,7 +66,8 @@ impl Machine {
         let state = &mut self.state;
         let mut rows = Rows { state, group };
         let is_accepted = match (ordered(entry), &entry.payload) {
-            // A merge under way relies on the clocks that its two ranges had when it began.
+            // Reject the repair during a merge, which relies on the clocks that its two ranges had when it
+            // began.
             (Some(_), _) if local.frozen.is_some() || is_taking(&rows) => false,
             (Some((stamp, repair)), _) => {
                 let time = local

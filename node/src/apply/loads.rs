@@ -1,5 +1,7 @@
-//! How large each range on this node is and how much it is used: counters that its worker writes, and rates made from them by
-//! whoever looks every so often. It changes no answer.
+//! Tracks the size and the request rates of each range on this node.
+//!
+//! The range's worker updates counters, and a periodic task converts them to smoothed rates. The figures do
+//! not affect any answer.
 
 use super::samples::Samples;
 use crate::kv::{Touch, Touched};
@@ -10,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-/// After this time a rate has come half of the way to a new one.
+/// The half-life of the exponential moving average of the rates.
 const HALF_LIFE: Duration = Duration::from_secs(5);
 
 /// The counters of one range. Only its worker writes them.
@@ -19,7 +21,7 @@ pub(super) struct Counted {
     reads: AtomicU64,
     writes: AtomicU64,
     written: AtomicU64,
-    /// Plus one; 0: they are being counted.
+    /// The range's size in bytes plus one. Zero means that the size is being recounted.
     bytes: AtomicU64,
     samples: Samples,
 }
@@ -39,7 +41,7 @@ impl Counted {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// These entries with so many commands, of so many bytes together.
+    /// Records the applied `entries`, which hold `commands` commands with a total size of `bytes`.
     pub(super) fn wrote(&self, entries: &[Entry], commands: u64, bytes: u64) {
         raise(&self.writes, commands);
         raise(&self.written, bytes);
@@ -52,7 +54,7 @@ impl Counted {
         }
     }
 
-    /// The range's keys and values take so many bytes; None: they are being counted.
+    /// Records the total size of the range's keys and values. `None` means that the size is being recounted.
     pub(super) fn weighs(&self, bytes: Option<u64>) {
         let stored = bytes.map_or(0, |bytes| bytes.saturating_add(1));
         self.bytes.store(stored, Ordering::Relaxed);
@@ -67,14 +69,14 @@ impl Counted {
     }
 }
 
-/// As of some moment.
+/// A snapshot of one range's counters.
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
     counts: [u64; 3],
     bytes: Option<u64>,
 }
 
-/// With one writer no locked instruction is needed.
+/// Adds `by` to a counter. The counter has only one writer, so no atomic read-modify-write is needed.
 fn raise(counter: &AtomicU64, by: u64) {
     counter.store(counter.load(Ordering::Relaxed) + by, Ordering::Relaxed);
 }
@@ -82,20 +84,22 @@ fn raise(counter: &AtomicU64, by: u64) {
 /// Requests per second of a range on this node, and its size.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// Queries evaluated here.
+    /// The queries evaluated on this node, per second.
     pub reads: f64,
-    /// Commands applied here.
+    /// The commands applied on this node, per second.
     pub writes: f64,
-    /// Bytes of those commands.
+    /// The bytes of commands applied on this node, per second.
     pub written: f64,
-    /// Bytes of its keys and values; None: they are being counted, as after a split.
+    /// The size of the range's keys and values in bytes, or `None` while it is being recounted, as after a
+    /// split.
     pub bytes: Option<u64>,
 }
 
-/// Every range's counters and rates on this node.
+/// The counters and rates of every range on this node.
 #[derive(Debug, Default)]
 pub struct Loads {
-    /// Held by the replicas themselves: what is gone from there is gone from here at the next look.
+    /// The counters of each range. The replica owns them, so the entry of a removed replica is dropped at the
+    /// next sample.
     groups: Mutex<BTreeMap<GroupId, Weak<Counted>>>,
     rates: Mutex<Rates>,
 }
@@ -108,14 +112,14 @@ struct Rates {
 }
 
 impl Loads {
-    /// New counters for a replica that begins to exist.
+    /// Creates and registers the counters for a newly opened replica.
     pub(super) fn of(&self, group: GroupId) -> Arc<Counted> {
         let counted = Arc::default();
         lock(&self.groups).insert(group, Arc::downgrade(&counted));
         counted
     }
 
-    /// Brings the rates up to date. Call it every second or so.
+    /// Updates the rates from the counters. Call it about once a second.
     pub fn sample(&self, now: Instant) {
         let mut groups = lock(&self.groups);
         groups.retain(|_, counted| counted.strong_count() > 0);
@@ -131,7 +135,7 @@ impl Loads {
         lock(&self.rates).advance(now, totals);
     }
 
-    /// The rates as of the last sample.
+    /// Returns the load of each range as of the last sample.
     pub fn rates(&self) -> BTreeMap<GroupId, Load> {
         let rates = lock(&self.rates);
         let load = |(&group, &[reads, writes, written]): (&GroupId, &[f64; 3])| {
@@ -147,19 +151,19 @@ impl Loads {
         rates.rates.iter().map(load).collect()
     }
 
-    /// From now on until then, requests of this range are drawn at random.
+    /// Enables the random sampling of the requests of `group` until the time `until`.
     pub fn draw(&self, group: GroupId, until: Instant) {
         if let Some(counted) = self.counted(group) {
             counted.samples.want(until);
         }
     }
 
-    /// How many were drawn.
+    /// Returns the number of request samples that are available for `group`.
     pub fn drawn(&self, group: GroupId) -> usize {
         self.counted(group).map_or(0, |counted| counted.samples.count())
     }
 
-    /// Those that were drawn since the last time.
+    /// Removes and returns the request samples that were collected for `group` since the last call.
     pub fn take_drawn(&self, group: GroupId) -> Vec<Touch> {
         self.counted(group)
             .map_or_else(Vec::new, |counted| counted.samples.take())

@@ -1,5 +1,7 @@
-//! A range that merges while its log is applied: the right one falls silent, the left one takes its rows and then its keys.
-//! What the entries mean: `merge.rs`.
+//! Applies the log entries of a merge to the store.
+//!
+//! The right range freezes. The left range receives its rows, and then takes over its keys.
+//! `range_ops/merge.rs` describes the protocol.
 
 use super::splits::save_roles;
 use super::{Local, Rows, lock};
@@ -13,10 +15,11 @@ use multiraft::{Entry, GroupId, Instant, Payload, Stamp};
 use std::ops::{Bound, ControlFlow};
 use store_redb::WorkerState;
 
-/// An answer to [`Export`] has no more than this, or one row: so it fits into an entry of the smallest ring.
+/// The maximum size of the rows in one answer to [`Export`], unless a single row is larger. The answer then
+/// fits in one entry of the smallest supported log ring.
 const EXPORT_BYTES: usize = 1 << 20;
 
-/// The step of a merge that an entry orders, and its stamp.
+/// Returns the timestamp and payload of `entry` if it belongs to a merge.
 pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     match &entry.payload {
         Payload::Command(stamp, payload) if is_merge(payload) => Some((*stamp, payload)),
@@ -25,7 +28,7 @@ pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
 }
 
 impl Local {
-    /// Applies an entry of a merge.
+    /// Applies an entry of a merge, and returns the encoded answer.
     pub(super) fn merge(&mut self, state: &mut WorkerState, entry: &Entry, now: Instant) -> Bytes {
         let (stamp, payload) = ordered(entry).expect("the caller looked");
         if self.frozen.is_none() {
@@ -53,7 +56,8 @@ impl Local {
         match neighbour {
             Some(Neighbour::Comes(right)) => state.renew(group, &spans(&rows_of(right.span()))),
             Some(Neighbour::Declined(right)) => state.abandon(group, &spans(&rows_of(right.span()))),
-            // Time goes on from the neighbour's clock, or it would stand until this one has caught up.
+            // Continue from the absorbed range's later clock. Otherwise time would stand still until this
+            // range's own time caught up.
             Some(Neighbour::Absorbed(_)) if clock > self.clock => {
                 self.clock = clock;
                 lock(&self.pace).advance(clock, now);
@@ -68,7 +72,8 @@ impl Local {
         Rows { state, group }
     }
 
-    /// A frozen range has nothing to do when keys expire.
+    /// Sets or clears the frozen state. A frozen range publishes no expiry time, because it does not purge
+    /// expired keys.
     pub(super) fn set_frozen(&mut self, frozen: Option<Frozen>) {
         self.frozen = frozen;
         if frozen.is_some() {
@@ -77,7 +82,7 @@ impl Local {
         }
     }
 
-    /// Applies entries to a frozen range: they change nothing but who is in its group.
+    /// Applies entries to a frozen range. Commands are rejected, and only membership changes take effect.
     pub(super) fn apply_frozen(
         &mut self,
         state: &mut WorkerState,
@@ -94,7 +99,8 @@ impl Local {
                     self.clock = self.clock.max(*stamp);
                     Bytes::new()
                 }
-                // The generation stays until it thaws: whoever absorbs the range takes one above it.
+                // Keep the generation until the range thaws, because the surviving range of the merge takes a
+                // generation just above it.
                 Payload::Membership(membership) => {
                     save_roles(&mut self.rows(state), membership);
                     self.range.replicas = membership.nodes.clone();
@@ -104,7 +110,8 @@ impl Local {
         }
     }
 
-    /// The next rows of a frozen range: those of its keys, the answers that are kept for them, and what it decided of neighbours.
+    /// Answers an `Export` query with the next rows of a frozen range: its decisions about earlier merges,
+    /// its keys, and their stored answers.
     pub(super) fn export(&self, rows: &impl State, query: &[u8]) -> Bytes {
         let refused = |why| {
             let range = Described(self.range.clone());

@@ -1,5 +1,5 @@
-//! Ranges that merge over a real store: a split is taken back, and every key, count, deadline and version is as it was. Crashes come
-//! in between.
+//! Tests merges on a real store, with crashes in between. Merging a split range again must restore every key,
+//! count, deadline and version.
 
 use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};
 use super::*;
@@ -11,10 +11,10 @@ use crate::range_ops::split::{self, Part, Split};
 use multiraft::{LeadershipChange, Membership, Term, Turn};
 
 const KEYS: usize = 1500;
-/// The child has the keys from here on.
+/// The position of the first key that belongs to the child range.
 const BORDER: usize = 900;
 
-/// The parent, and a child that it split off.
+/// Returns a parent range and the child that it split off.
 fn split() -> (Played, SplitChild) {
     let mut played = Played::new();
     let late = Lifetime::Until(1_000_000);
@@ -26,7 +26,7 @@ fn split() -> (Played, SplitChild) {
     (played, children[0].clone())
 }
 
-/// The end of its log, and its time.
+/// The index of the last entry in the child's log, and the child's time.
 struct Child(u64, u64);
 
 impl Child {
@@ -88,7 +88,8 @@ fn begin(right: &Described, frozen: u64, attempt: u64, totals: Totals) -> Merge<
     }
 }
 
-/// Hands the rows over in parts of a few hundred.
+/// Transfers the frozen child's rows to the parent in parts of a few hundred rows. Returns the number of
+/// parts.
 fn hand_over(played: &mut Played, attempt: u64) -> u64 {
     let rows = exported(played);
     let mut parts = 0;

@@ -1,16 +1,17 @@
-//! Requests drawn at random from those of one range, so that somebody can see where its load lies. They are drawn only while
-//! somebody wants to know (the range is hot, or an operator splits it by its load): a request then costs a lock that nobody else
-//! holds, and a few of them a copy of their key.
+//! Collects a random sample of one range's requests, which shows how the load is distributed over its keys.
+//!
+//! Sampling is enabled only on demand, when the range is hot or an operator splits it by load. Each request
+//! then costs one uncontended lock, and a few requests also cost a copy of their key.
 
 use crate::kv::{Touch, Touched};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// So many stand for all.
+/// The number of samples that are kept to represent all requests.
 const KEPT: usize = 256;
 
-/// Draws from the requests of one range.
+/// A reservoir sampler for the requests of one range.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     is_wanted: AtomicBool,
@@ -20,20 +21,20 @@ pub(super) struct Samples {
 #[derive(Debug, Default)]
 struct Drawn {
     kept: Vec<Touch>,
-    /// Requests that had a chance.
+    /// The number of requests that were offered since the samples were last taken.
     seen: u64,
     until: Option<Instant>,
 }
 
 impl Samples {
-    /// Draws until then.
+    /// Enables sampling at least until the time `until`.
     pub(super) fn want(&self, until: Instant) {
         let mut drawn = self.lock();
         drawn.until = drawn.until.max(Some(until));
         self.is_wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Stops when nobody wants them any more.
+    /// Disables sampling and discards the samples if the requested period has passed.
     pub(super) fn tidy(&self, now: Instant) {
         if self.is_wanted() && self.lock().until < Some(now) {
             self.is_wanted.store(false, Ordering::Relaxed);
@@ -45,19 +46,20 @@ impl Samples {
         self.is_wanted.load(Ordering::Relaxed)
     }
 
-    /// What was drawn since the last time.
+    /// Removes and returns the samples that were collected since the last call.
     pub(super) fn take(&self) -> Vec<Touch> {
         let mut drawn = self.lock();
         drawn.seen = 0;
         std::mem::take(&mut drawn.kept)
     }
 
-    /// How many are there to be taken.
+    /// Returns the number of samples that `take` would return.
     pub(super) fn count(&self) -> usize {
         self.lock().kept.len()
     }
 
-    /// These requests have the same chance as all others. `touched` reads one, with a number that chooses one of its keys.
+    /// Offers requests to the sampler, which keeps every request with equal probability. `touched` extracts a
+    /// request's keys, given a random number with which to choose one.
     pub(super) fn offer<'a, T>(
         &self,
         requests: impl Iterator<Item = &'a T>,
@@ -89,7 +91,8 @@ impl Samples {
     }
 }
 
-/// Spreads consecutive numbers over all numbers (the finalizer of `SplitMix64`): no two clients that take turns are in step with it.
+/// Maps consecutive numbers to pseudorandom ones (the finalizer of `SplitMix64`), so that sampling does not
+/// correlate with clients that alternate regularly.
 fn scatter(number: u64) -> u64 {
     let number = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,7 @@
-//! A range that splits while its log is applied: its rows, those of its children, and what the worker hears of them.
+//! Applies the log entry that splits a range.
+//!
+//! The parent's bounds shrink, and each child that has a replica on this node gets its initial rows. The
+//! children are then reported to the worker, which starts their replicas.
 
 use super::{Local, Rows};
 use crate::kv::{self, Inherited, State, split::rows_of};
@@ -11,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use store_redb::{SplitOutcome, WorkerState};
 
-/// The row of the members' roles, among those that a group keeps for itself. Without it all of them are voters.
+/// The key of the internal row that holds the members' roles. If the row is absent, all members are voters.
 const ROLES: &[u8] = &[0x00, 0x01];
 
-/// Who does what in the group, as applied. Where they live is in the descriptor.
+/// The role of each replica in the applied membership. The range descriptor records which node hosts each
+/// replica.
 #[derive(Serialize, Deserialize)]
 struct Roles {
     voters: BTreeSet<u64>,
@@ -22,7 +26,7 @@ struct Roles {
     learners: BTreeSet<u64>,
 }
 
-/// The split that an entry orders, and its stamp.
+/// Returns the timestamp and payload of `entry` if it is a split.
 pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     match &entry.payload {
         Payload::Command(stamp, payload) if is_split(payload) => Some((*stamp, payload)),
@@ -30,7 +34,7 @@ pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     }
 }
 
-/// Remembers the roles of a changed membership.
+/// Stores the roles of `membership` in the group's rows, or deletes the row if all members are voters.
 pub(super) fn save_roles(rows: &mut Rows<'_>, membership: &Membership) {
     let of = |replicas: &BTreeSet<ReplicaId>| replicas.iter().map(|replica| replica.0).collect();
     let roles = Roles {
@@ -60,7 +64,8 @@ fn load_roles(rows: &Rows<'_>, all_voters: Membership) -> Membership {
 }
 
 impl Local {
-    /// Applies an entry that splits this range on this node: its answer, and who is born.
+    /// Applies an entry that splits this range. Returns the encoded answer, and the child replicas that the
+    /// worker must start.
     pub(super) fn split(
         &mut self,
         (here, view): (NodeId, &View),
@@ -105,7 +110,8 @@ impl Local {
     }
 }
 
-/// The child's keys are its own from now on. False: this split makes no replica here, or none that needs it.
+/// Transfers a child's keys from the parent to the child, and writes the child's initial rows. Returns
+/// `false` if the split creates no replica on this worker, for example because the replica already exists.
 fn make_here(
     (here, view): (NodeId, &View),
     state: &mut WorkerState,
@@ -116,10 +122,10 @@ fn make_here(
     let NewRange { range, membership } = new;
     let rows = rows_of(range.span());
     let rows = rows.each_ref().map(|(start, end)| (&start[..], Some(&end[..])));
-    // None: this node came to the parent after the split, or leaves it.
+    // The child has no replica here if this node joined the parent after the split, or is leaving it.
     let replica = range.replica_on(here);
     let Some(replica) = replica.filter(|_| view.settle_child(range.group, state.worker())) else {
-        state.abandon(parent, &rows); // a child that lives on another worker gets its state as a snapshot
+        state.abandon(parent, &rows); // A child on another worker gets its state as a snapshot.
         return false;
     };
     match state.split(parent, (range.group, replica), &rows) {

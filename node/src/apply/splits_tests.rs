@@ -1,4 +1,4 @@
-//! Ranges that split over a real store: who has which keys, counts and deadlines, and what crashes leave.
+//! Tests splits on a real store: how keys, counts and deadlines are divided, and what remains after a crash.
 
 use super::tests::{NodeFile, birth};
 use super::*;
@@ -12,7 +12,7 @@ use multiraft::{
 
 pub(super) const PARENT: GroupId = GroupId(7);
 pub(super) const CHILD: GroupId = GroupId(50);
-/// Enough that counting takes several commands.
+/// A number of keys that is large enough for the recount to take several commands.
 const KEYS: usize = 3000;
 
 pub(super) fn key(at: usize) -> String {
@@ -44,15 +44,15 @@ pub(super) fn split_at(at: usize, generation: u64) -> Bytes {
     Split { generation, parts }.encode()
 }
 
-/// One node and its log, played like a worker does.
+/// One node with its log, which the test drives as a worker would.
 pub(super) struct Played {
     pub(super) file: NodeFile,
     pub(super) machine: Machine,
     pub(super) log: Vec<Entry>,
     pub(super) applied: usize,
-    /// What was applied to the child.
+    /// The last entry that was applied to the child.
     child: EntryId,
-    /// What was applied, and which groups there were, when the process started.
+    /// The number of applied entries and the groups that were restored when the process started.
     pub(super) restored: (usize, Vec<GroupId>),
 }
 
@@ -126,12 +126,13 @@ impl Played {
         answers.remove(0)
     }
 
-    /// Applies what is not applied: the answers, and who was split off.
+    /// Applies all remaining entries. Returns their answers, and the children that were split off.
     pub(super) fn apply(&mut self) -> (Vec<Bytes>, Vec<SplitChild>) {
         self.apply_some(usize::MAX)
     }
 
-    /// The same, so many entries at most.
+    /// Applies up to `most` of the remaining entries. Returns their answers, and the children that were split
+    /// off.
     pub(super) fn apply_some(&mut self, most: usize) -> (Vec<Bytes>, Vec<SplitChild>) {
         let mut answers = Vec::new();
         let until = self.log.len().min(self.applied.saturating_add(most));
@@ -185,7 +186,7 @@ impl Played {
         self.file.keep(cut, rows);
     }
 
-    /// Dies and starts again; only the parent is opened.
+    /// Simulates a crash and a restart. Only the parent is opened afterwards.
     pub(super) fn crash(self) -> (Played, Vec<RestoredGroup>) {
         let Played {
             mut file,
@@ -234,7 +235,7 @@ impl Played {
         self.machine.groups[&group].expiry.load(Ordering::Relaxed)
     }
 
-    /// Tells both groups to count, as the node does as long as they want it.
+    /// Applies empty batches to both groups so that they finish their recount, as the node's upkeep does.
     fn settle(&mut self) {
         let mut index = SplitChild::BASE.index.0;
         while self.next_expiry(CHILD) == 0 {
@@ -256,7 +257,7 @@ fn integers(counts: [i64; 2]) -> [Answer; 2] {
     counts.map(Answer::Integer)
 }
 
-/// All keys, one of ten with a deadline that is far away.
+/// Returns a range that holds all test keys. One key in ten has a deadline far in the future.
 fn filled() -> Played {
     let mut played = Played::new();
     let late = Lifetime::Until(1_000_000);
@@ -444,7 +445,8 @@ fn a_split_is_refused_while_replicas_change_and_after_they_did() {
     assert_eq!(born[0].membership.nodes.len(), 2);
 }
 
-/// A member asked for the child's replica before this node had split: it lives on another worker, and has promised things there.
+/// A peer caused the child's replica to be created before this node applied the split. That replica is on
+/// another worker, and has already made Raft promises there.
 #[test]
 fn a_child_that_lives_on_another_worker_is_left_alone() {
     let mut played = filled();
@@ -461,7 +463,8 @@ fn a_child_that_lives_on_another_worker_is_left_alone() {
     assert_eq!(answer, Answer::Failed(kv::Failure::WrongRange));
 }
 
-/// It came to the parent by a snapshot from before a split, and was not a member then.
+/// The node joined the parent through a snapshot from before a split, and was not a member at the time of the
+/// split.
 #[test]
 fn a_node_without_a_replica_of_the_child_keeps_none_of_its_keys() {
     let mut played = filled();

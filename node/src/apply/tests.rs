@@ -1,4 +1,5 @@
-//! The machine over a real store passes multiraft's suite: real files, real threads, real crashes but for power.
+//! Runs multiraft's conformance suite on the state machine with a real store. It uses real files, threads and
+//! crashes, but does not simulate power loss.
 
 use super::*;
 use crate::kv::{Command, Condition, KeyCommand, Lifetime, Query, Scan, Slice, StringCommand};
@@ -13,7 +14,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use store_redb::{ClusterId, Options, Store, WorkerStorage};
 
-/// Long enough for a busy machine, short enough to fail a run.
+/// The timeout for waits in these tests. It is long enough for a busy machine, and still fails a run that
+/// hangs.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Queue(Sender<Completion>);
@@ -27,7 +29,7 @@ impl CompletionSink for Queue {
     }
 }
 
-/// One process of the node, as far as its store goes.
+/// The store of one simulated node process.
 struct Process {
     store: Store,
     storage: WorkerStorage,
@@ -47,7 +49,7 @@ impl NodeFile {
         }
     }
 
-    /// Stops cleanly.
+    /// Closes the store cleanly.
     pub(super) fn close(&mut self) {
         self.process.take().expect("a process runs").store.close();
     }
@@ -113,7 +115,7 @@ impl MachineHarness for NodeFile {
         };
         let command = match number % 8 {
             0 => Command::String(StringCommand::Put { key, value }),
-            1 => set(Lifetime::After(25)), // passes while the log is applied
+            1 => set(Lifetime::After(25)), // Expires while the log is being applied.
             2 => set(Lifetime::After(5000)),
             3 => Command::String(StringCommand::Take { key }),
             4 => Command::Key(KeyCommand::Delete { keys: vec![key] }),
@@ -151,7 +153,7 @@ impl MachineHarness for NodeFile {
             if let Some(cut) = process.storage.cut_wanted() {
                 return cut;
             }
-            // The one before has told of its end, and is about to end.
+            // The previous checkpoint has reported its completion, but has not quite finished yet.
             assert!(since.elapsed() < DEADLINE, "a cut was wanted");
             std::thread::yield_now();
         }
@@ -230,7 +232,7 @@ fn a_change_of_the_membership_is_a_new_generation_of_the_descriptor() {
     assert_eq!(heard.of(group), Some(range));
 }
 
-/// Applies entries of the meta group's log; the answers to its commands.
+/// Applies entries to the meta group, and returns the answers to its commands.
 fn tell(machine: &mut Machine, entries: &[Entry]) -> Vec<meta::Answer> {
     let mut answers = Vec::new();
     machine.apply(GroupId::META, entries, &mut answers);
@@ -258,7 +260,8 @@ fn meta_group() -> RangeDescriptor {
     }
 }
 
-/// A log that begins as every cluster's did before there was a state machine for it: a stamp, and no more.
+/// Returns a meta log that starts with a bare timestamp, as in clusters created before the meta group had a
+/// state machine.
 fn meta_log() -> Vec<Entry> {
     let member = meta::Member {
         node: NodeId(1),

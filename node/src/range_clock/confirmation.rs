@@ -13,15 +13,15 @@
 use super::{WallClock, millis};
 use multiraft::Instant;
 
-/// Clocks agree if they differ by at most this many milliseconds.
+/// The largest difference between two clocks that still agree, in milliseconds.
 pub const AGREEMENT_MS: i64 = 5000;
-/// How long a node that could serve waits for a majority of agreeing clocks. Requests wait meanwhile, so this is well
-/// below their default timeout.
+/// The time in milliseconds for which a node that could serve waits for a majority of agreeing clocks.
+/// Requests wait meanwhile, so this is well below their default timeout.
 pub const TIMEOUT_MS: i64 = 2000;
 /// The largest error of a measurement of another node's clock: half of the longest round trip that counts.
 const MEASUREMENT_ERROR_MS: i64 = 500;
 
-/// How far a node can rely on its time.
+/// The degree to which a node can rely on its time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Confidence {
     /// The node waits for other clocks, and holds the requests for the ranges that it leads.
@@ -36,13 +36,15 @@ pub enum Confidence {
 /// The facts that a node has when it compares clocks. A clock is given as its offset from the monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Evidence {
-    /// The wall clocks of this node and of the nodes that it has heard from recently.
+    /// The wall clocks of this node and of the nodes whose clocks it has measured recently.
     pub clocks: Vec<i64>,
     /// The number of nodes in the cluster, including this one and those that are down.
     pub nodes: usize,
-    /// Whether the node leads a range or is linked to a majority of the nodes. Until then nobody waits for it.
+    /// Whether the node leads a range or is connected to a majority of the nodes. Until then, waiting delays
+    /// no request.
     pub could_serve: bool,
-    /// A time that has passed according to the ranges on this node. A clock that shows less was probably reset.
+    /// A time that has already passed according to the ranges on this node. A clock that is earlier was
+    /// probably reset.
     pub passed: Option<i64>,
 }
 
@@ -69,7 +71,7 @@ impl Evidence {
 #[derive(Debug, Default)]
 pub struct Confirmation {
     confidence: Confidence,
-    /// Since when the node could serve without interruption, in milliseconds of the monotonic clock.
+    /// The monotonic time, in milliseconds, since which the node has been able to serve without interruption.
     could_serve_since: Option<i64>,
 }
 

@@ -1,18 +1,24 @@
-//! How the replicas of a range compare their states: what the log entries say, and who is right where replicas differ. Pure. Who
-//! begins an audit, and what follows from its end, is decided elsewhere.
+//! The log entries with which the replicas of a range compare their states, and the rule that decides which
+//! state is right.
 //!
-//! An **audit** goes through a range's state piece by piece. The leader proposes each [`Step::Sum`]; every replica adds the rows
-//! of that piece to its checksum when it applies the entry, so all of them look at the same state however far apart they are in
-//! time. A replica that has added the last piece says what it found by a [`Step::Found`], which is an entry of the log, too. So
-//! all replicas know who differs, whoever leads: the state that most of the members have is right.
+//! This module does no I/O. `ranges/` starts audits and acts on their results.
 //!
-//! A replica that misses a piece (it restarted, or got a snapshot meanwhile) says nothing: silence is never held against anybody.
+//! An **audit** reads a range's state piece by piece. The leader proposes one [`Step::Sum`] for each piece.
+//! Every replica adds the rows of that piece to its checksum when it applies the entry, so all replicas read
+//! the same state, however far they lag. After the last piece, each replica reports its checksum in a
+//! [`Step::Found`], which is also a log entry. Every replica therefore learns which ones differ, regardless
+//! of which one leads. The state that a majority of the members have counts as correct.
 //!
-//! **Why not one index over a frozen view?** Each piece has its own index, so nothing is copied, pinned or kept between two of
-//! them. A split, a restart or a checkpoint in between needs no special rule.
+//! A replica that misses a piece, because it restarted or installed a snapshot, reports nothing. A missing
+//! report never counts as a difference.
 //!
-//! **Why not a sum that every write updates?** It would be free to compare, but it says what was written, not what is there. Rows
-//! that a checkpoint, a snapshot or a restart lost would not show.
+//! **Why not read a snapshot at a single index?** Each piece has its own log index, so nothing has to be
+//! copied or pinned between two pieces. A split, a restart or a checkpoint in between needs no special
+//! handling.
+//!
+//! **Why not a checksum that every write updates?** It would be free to compare, but it describes what was
+//! written rather than what is stored. It would not reveal rows that were lost in a checkpoint, a snapshot or
+//! a restart.
 
 use crate::kv::Slice;
 use crate::range_ops::encoding::{decode, encode};
@@ -22,87 +28,90 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::Xxh3;
 
-/// First byte of such a command and of its answer; no other command of a group begins so.
+/// The first byte of an audit command and of its answer. No other command of a group starts with it.
 const FORMAT: u8 = 0xa2;
 
-/// How long pieces should be: a worker does nothing else while it sums up one.
+/// The target size of one piece of an audit, in bytes. A worker does nothing else while it checksums a piece.
 pub const PIECE_BYTES: u32 = 64 << 10;
 
-/// What a row counts besides its bytes: many short rows take as long as a few long ones.
+/// The bytes that each row adds to the size of a piece as overhead, because many short rows take as long as a
+/// few long ones.
 const ROW_BYTES: usize = 64;
 
-/// A command of an audit.
+/// A log entry that belongs to an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step<'a> {
-    /// Every replica sums up its next piece. Answers [`Answer::Summed`] or [`Answer::Missed`].
+    /// Makes every replica add the next piece of its state to its checksum. Answers [`Answer::Summed`] or
+    /// [`Answer::Missed`].
     Sum {
-        /// The audit, by the index of its first entry; 0: this is the first.
+        /// The audit's ID, which is the index of its first entry. Zero means that this entry starts a new
+        /// audit.
         audit: u64,
-        /// The first row of the piece.
+        /// The key of the first row of the piece.
         #[serde(borrow)]
         from: Slice<'a>,
-        /// The piece ends with the row that reaches this.
+        /// The target size of the piece in bytes. The row that reaches this size is the last one.
         bytes: u32,
     },
-    /// A replica has summed up everything. Answers [`Answer::Noted`].
+    /// Reports the final checksum of one replica. Answers [`Answer::Noted`].
     Found {
-        /// The audit.
+        /// The audit's ID.
         audit: u64,
-        /// Whose state this is.
+        /// The ID of the reporting replica.
         replica: u64,
-        /// Its checksum.
+        /// The checksum of that replica's state.
         sum: u128,
     },
 }
 
-/// What became of it, as the leader's replica says.
+/// The result of an audit step on the leader's replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It was added.
+    /// The piece was added to the checksum.
     Summed {
-        /// The audit.
+        /// The audit's ID.
         audit: u64,
-        /// Where the next piece begins; None: that was the last one.
+        /// The row key at which the next piece starts, or `None` if this was the last piece.
         next: Option<Vec<u8>>,
-        /// Bytes of the piece.
+        /// The size of the piece in bytes.
         bytes: u64,
     },
-    /// This replica has not seen the whole audit: another one may be begun.
+    /// This replica missed a part of the audit. The leader may start a new one.
     Missed,
-    /// It was heard.
+    /// The reported checksum was received.
     Noted,
 }
 
-/// True for the payload of a log entry that belongs to an audit.
+/// Returns `true` if the payload of a log entry belongs to an audit.
 pub fn is_audit(payload: &[u8]) -> bool {
     payload.first() == Some(&FORMAT)
 }
 
 impl<'a> Step<'a> {
-    /// The bytes for the log.
+    /// Encodes the step as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads the bytes of a log entry. None: another version's.
+    /// Decodes the payload of a log entry. Returns `None` if it is not an audit step that this version knows.
     pub fn decode(payload: &'a [u8]) -> Option<Step<'a>> {
         decode(FORMAT, payload)
     }
 }
 
 impl Answer {
-    /// The byte form.
+    /// Encodes the answer.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads the byte form. None: another version's.
+    /// Decodes an answer. Returns `None` if it is not an audit answer that this version knows.
     pub fn decode(bytes: &[u8]) -> Option<Answer> {
         decode(FORMAT, bytes)
     }
 }
 
-/// A replica's part in an audit.
+/// One replica's state in an audit: its own checksum, and the checksums that the members have reported.
 pub struct Audit {
     /// The index of the audit's first entry.
     pub id: u64,
@@ -112,29 +121,29 @@ pub struct Audit {
 }
 
 enum Sum {
-    /// Up to, not including, this row.
+    /// The running checksum of all rows before the given row key.
     Partial(Box<Xxh3>, Bytes),
     Whole(u128),
 }
 
-/// How an audit ended.
+/// The result of an audit for one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// This replica is as most members are.
+    /// This replica has the same state as a majority of the members.
     Same,
-    /// Most members agree about another state.
+    /// A majority of the members agree on a state that differs from this replica's.
     Differs {
         /// This replica's checksum.
         own: u128,
-        /// Theirs.
+        /// The majority's checksum.
         others: u128,
     },
-    /// All members were heard, and no state is that of most of them: nobody knows which one is right.
+    /// All members have reported, but no checksum has a majority, so the correct state is unknown.
     Unclear,
 }
 
 impl Audit {
-    /// Begins with what the replica knows beside its rows.
+    /// Starts an audit. The checksum covers the encoded range descriptor as well as the rows.
     pub fn begin(id: u64, descriptor: &[u8]) -> Audit {
         let mut sum = Box::new(Xxh3::new());
         add(&mut sum, descriptor);
@@ -146,7 +155,7 @@ impl Audit {
         }
     }
 
-    /// The piece that begins here, if it is this audit's next one.
+    /// Starts the piece at the row `from`. Returns `None` unless it is the next piece of this audit.
     pub fn piece(&mut self, audit: u64, from: &[u8], bytes: u32) -> Option<Piece<'_>> {
         match &mut self.sum {
             Sum::Partial(sum, next) if self.id == audit && *next == from => Some(Piece {
@@ -158,7 +167,8 @@ impl Audit {
         }
     }
 
-    /// The piece was added, and this is the first row behind it. None: that was everything; the checksum.
+    /// Completes a piece. `next` is the first row of the next piece, or `None` after the last piece, in which
+    /// case the final checksum is returned.
     pub fn advance(&mut self, next: Option<Bytes>) -> Option<u128> {
         let Sum::Partial(sum, from) = &mut self.sum else {
             return None;
@@ -172,7 +182,7 @@ impl Audit {
         Some(whole)
     }
 
-    /// A member says what it found. The verdict, once there is one.
+    /// Records the checksum that `member` reported. Returns the verdict once, as soon as it is known.
     pub fn hear(&mut self, member: ReplicaId, sum: u128, members: &[ReplicaId]) -> Option<Verdict> {
         self.found.insert(member, sum);
         let verdict = self.judge(members).filter(|_| !self.is_over)?;
@@ -194,16 +204,17 @@ impl Audit {
     }
 }
 
-/// A part of the state, being added to a checksum.
+/// One piece of the state, whose rows are being added to a checksum.
 pub struct Piece<'a> {
     sum: &'a mut Xxh3,
     left: i64,
-    /// Bytes added.
+    /// The bytes of keys and values that were added so far.
     pub bytes: u64,
 }
 
 impl Piece<'_> {
-    /// Adds the next row. False: the piece was full before, and the next one begins with this row.
+    /// Adds the next row to the checksum. Returns `false` without adding it if the piece is full, and the row
+    /// then starts the next piece.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> bool {
         if self.left <= 0 {
             return false;
@@ -216,7 +227,8 @@ impl Piece<'_> {
     }
 }
 
-/// With its length, so that no two runs of texts look alike.
+/// Hashes `bytes` with a length prefix, so that different sequences of keys and values never produce the same
+/// input.
 fn add(sum: &mut Xxh3, bytes: &[u8]) {
     sum.update(&(bytes.len() as u64).to_le_bytes());
     sum.update(bytes);

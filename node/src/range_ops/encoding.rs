@@ -1,4 +1,5 @@
-//! The byte form of splits, merges and audits: a first byte that says which of them it is, and of which version, then postcard.
+//! The encoding of splits, merges and audits: one byte that identifies the operation and its format version,
+//! followed by postcard data.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,8 @@ pub(crate) fn encode<T: Serialize>(format: u8, value: &T) -> Bytes {
         .into()
 }
 
-/// None: it is something else, or another version's.
+/// Decodes a value that starts with the byte `format`. Returns `None` for another format or for malformed
+/// data.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(format: u8, bytes: &'a [u8]) -> Option<T> {
     let rest = bytes.strip_prefix(&[format])?;
     let (value, rest) = postcard::take_from_bytes(rest).ok()?;

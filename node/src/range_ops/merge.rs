@@ -1,23 +1,32 @@
-//! How two neighbouring ranges become one, as log entries: what they say, and who decides. Pure. Who wants a merge, and carries it out, is
-//! decided elsewhere (`ranges/merge.rs`).
+//! The log entries that merge two adjacent ranges, and the protocol that they follow.
+//!
+//! This module does no I/O. `ranges/merge.rs` proposes the entries and drives the merge.
 //!
 //! ```text
 //!   log of the right range             log of the left range
-//!   Freeze ──────────────────────────> Begin          the right one serves nothing any more
+//!   Freeze ──────────────────────────> Begin          the right range stops serving requests
 //!          ────────── its rows ──────> Rows ...
-//!                                      Absorb         the left one serves all keys, and the right one is over
-//!   Thaw <──────────────────────────── Decline        or: it was given up, and the right one goes on
+//!                                      Absorb         the left range serves all keys
+//!   Thaw <──────────────────────────── Decline        or the merge aborts and the right range resumes
 //! ```
 //!
-//! **Only the left log decides.** `Absorb` and `Decline` exclude each other there, and a right range thaws only after a `Decline`. So no
-//! key is ever served by both, whoever fails in between; a frozen range that nobody looks after is asked about there.
+//! **Only the left range's log decides the outcome.** In that log, `Absorb` and `Decline` exclude each other,
+//! and the right range thaws only after a `Decline`. No key is therefore ever served by both ranges,
+//! whichever node fails in between. If a range stays frozen with no merge in progress, the left range's log
+//! is asked for the outcome.
 //!
-//! **Why the rows go through the log.** A range that is worth merging is small. So nothing is asked of the store but a place for the rows,
-//! the replicas may live on other nodes and workers, and a restart replays them like any write. TiKV and CockroachDB merge large ranges,
-//! too, and first move their replicas to the same nodes for that. Then no row is copied, but every replica of the right range must have
-//! applied the freeze before the left one absorbs it: one node that is down holds up the merge, and the keys with it. Here a majority of
-//! each range is enough, and the price is [`MERGED_BYTES_MAX`]. A replica that lags may then absorb keys of which its node has a newer
-//! range already, by a snapshot. Each has its own rows, and the overlap ends when it comes to the split that made the newer one.
+//! **Why the rows go through the log.** A range that is worth merging is small. Copying its rows needs no
+//! support from the store beyond a place for them, lets the replicas be on different nodes and workers, and
+//! lets a restart replay the rows like any other write.
+//!
+//! TiKV and CockroachDB also merge large ranges, and first move their replicas to the same nodes. They copy
+//! no rows, but every replica of the right range must apply the freeze before the left range absorbs it. One
+//! node that is down therefore blocks the merge, and with it the frozen keys. Here a majority of each range
+//! is enough, at the price of the size limit `MERGED_BYTES_MAX`.
+//!
+//! As a consequence, a lagging replica may absorb keys for which its node has already received a newer range
+//! in a snapshot. Each of the two has its own rows, and the overlap disappears when the lagging replica
+//! applies the split that created the newer range.
 
 use crate::kv::Slice;
 use crate::kv::split::Totals;
@@ -28,141 +37,146 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) mod steps;
 
-/// First byte of such a command or query and of its answer; no other one of a data group begins so.
+/// The first byte of a merge command, a merge query and their answers. No other request to a data group
+/// starts with it.
 const FORMAT: u8 = 0xa3;
 
-/// A command of a merge.
+/// A log entry that belongs to a merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Merge<'a> {
-    /// To the right range: it serves no key any more. Answers `Frozen`, also when it is frozen for this already.
+    /// Freezes the right range, which then serves no keys. Answers `Frozen`, also if the range is already
+    /// frozen for the same neighbour.
     Freeze {
-        /// The range must be of this generation.
+        /// The generation that the right range must have.
         generation: u64,
-        /// The group of its left neighbour.
+        /// The group ID of the left neighbour that will absorb the range.
         into: u64,
     },
-    /// To the right range: it goes on. Answers `Done`.
+    /// Unfreezes the right range, which then serves its keys again. Answers `Done`.
     Thaw {
-        /// By which freeze it was frozen.
+        /// The log index of the `Freeze` entry to undo.
         frozen: u64,
     },
-    /// To the left range: the rows of its right neighbour come. What came in another attempt is forgotten. Answers `Done`, or `Absorbed` if
-    /// it has them all.
+    /// Prepares the left range to receive the rows of its right neighbour, and discards the rows of any
+    /// earlier attempt. Answers `Done`, or `Absorbed` if the merge is already complete.
     Begin {
-        /// Whose rows.
+        /// The descriptor of the right range.
         right: Described,
-        /// The freeze, by its index in the right log.
+        /// The index of the `Freeze` entry in the right range's log.
         frozen: u64,
-        /// Named by whoever sends them; never used before.
+        /// The ID of this attempt to transfer the rows. The sender chooses one that was never used before.
         attempt: u64,
-        /// What the right range knows besides its rows.
+        /// The right range's clock and counters.
         totals: Totals,
     },
-    /// To the left range: some of the rows. Answers `Done`.
+    /// Writes a part of the right range's rows into the left range. Answers `Done`.
     Rows {
-        /// As in `Begin`.
+        /// The ID of the attempt, as given in `Begin`.
         attempt: u64,
-        /// Counted from 0.
+        /// The sequence number of this part, starting at 0.
         number: u64,
-        /// As the right range had them.
+        /// The row keys and values, exactly as the right range stores them.
         #[serde(borrow)]
         rows: Vec<(Slice<'a>, Slice<'a>)>,
     },
-    /// To the left range: these were all. It serves the keys of both from now on. Answers `Done`.
+    /// Commits the merge in the left range, which then serves the keys of both ranges. Answers `Done`.
     Absorb {
-        /// As in `Begin`.
+        /// The ID of the attempt, as given in `Begin`.
         attempt: u64,
-        /// How many `Rows` there were.
+        /// The number of `Rows` entries that this attempt sent.
         parts: u64,
     },
-    /// To the left range: it will never absorb what was frozen then. Answers `Done`, or `Absorbed` if it has.
+    /// Aborts the merge in the left range, which will then never absorb the right range under this freeze.
+    /// Answers `Done`, or `Absorbed` if the merge has already committed.
     Decline {
-        /// The right group.
+        /// The group ID of the right range.
         right: u64,
-        /// The freeze.
+        /// The index of the `Freeze` entry in the right range's log.
         frozen: u64,
     },
 }
 
-/// A question to a frozen range: its next rows. Answers `Rows`.
+/// A query for the next rows of a frozen range. Answers [`Answer::Rows`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export<'a> {
-    /// From this row on; empty: from the first one.
+    /// The row key at which to continue, or empty to start at the first row.
     #[serde(borrow)]
     pub from: Slice<'a>,
 }
 
-/// What became of it.
+/// The answer to a [`Merge`] command or an [`Export`] query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It was done, or had been. The range as it is now.
+    /// The command succeeded, now or earlier. Holds the range's current descriptor.
     Done(Described),
     /// The right range is frozen.
     Frozen {
-        /// By the entry with this index.
+        /// The log index of the `Freeze` entry.
         frozen: u64,
-        /// As it is.
+        /// The frozen range's current descriptor.
         range: Described,
-        /// What it knows besides its rows.
+        /// The frozen range's clock and counters.
         totals: Totals,
     },
-    /// Rows of a frozen range.
+    /// A page of the rows of a frozen range.
     Rows {
-        /// In order.
+        /// The row keys and values, in key order.
         rows: Vec<(Vec<u8>, Vec<u8>)>,
-        /// Where to go on; None: that was all.
+        /// The row key at which the next page starts, or `None` if this is the last page.
         next: Option<Vec<u8>>,
     },
-    /// The left range has absorbed it already, and is this now.
+    /// The left range has already absorbed the right one. Holds the left range's current descriptor.
     Absorbed(Described),
-    /// Nothing was changed.
+    /// The request was rejected, and nothing was changed.
     Refused {
-        /// Why.
+        /// The reason for the rejection.
         why: Refused,
-        /// The range as it is.
+        /// The range's current descriptor.
         range: Described,
     },
 }
 
-/// Why nothing was done.
+/// The reason why a step of a merge was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// It was changed since it was looked at.
-    #[error("the range is of generation {0} by now")]
+    /// The range changed after the sender read its descriptor. Holds the current generation.
+    #[error("the range has changed and is now at generation {0}")]
     Generation(u64),
-    /// It merges with another one.
-    #[error("the range is being merged already")]
+    /// The range is already taking part in another merge.
+    #[error("the range is already being merged")]
     Busy,
-    /// It has not been frozen, or by another entry.
-    #[error("the range is not frozen for this")]
+    /// The range is not frozen, or was frozen by a different entry.
+    #[error("the range is not frozen for this merge")]
     NotFrozen,
-    /// Keys lie between them, or it is the wrong side.
-    #[error("the ranges are no neighbours any more")]
+    /// The right range does not start where the left range ends.
+    #[error("the ranges are no longer adjacent")]
     NotNeighbours,
-    /// Somebody else hands the rows over, or nobody does any more.
-    #[error("another attempt has taken the place of this one")]
+    /// The attempt is not the current one, because another attempt replaced it or the merge is over.
+    #[error("another attempt at the merge has replaced this one")]
     Superseded,
-    /// What was frozen then will never be absorbed.
-    #[error("the merge was given up")]
+    /// The left range has declined this freeze, so the merge can never commit.
+    #[error("the merge was aborted")]
     Declined,
-    /// Written by another version.
+    /// The payload is not a merge request that this version knows.
     #[error("not a command this node understands")]
     Undecodable,
-    /// Keys would end before their time.
+    /// The clocks of the two ranges differ so much that merging would expire keys early.
     #[error("the clocks of the two ranges are seconds apart, and keys would expire early")]
     Clocks,
 }
 
-/// True for the payload of a log entry, or a query, that belongs to a merge.
+/// Returns `true` if the payload of a log entry or a query belongs to a merge.
 pub fn is_merge(payload: &[u8]) -> bool {
     payload.first() == Some(&FORMAT)
 }
 
-/// By how much the command of a merge may let the state grow. What ends a merge counts as nothing: it must be taken while space is short,
-/// or the keys of a frozen range could not even be deleted.
+/// Returns an upper bound for the bytes by which a merge command makes the state grow.
+///
+/// Commands that complete or abort a merge count as 0. They must be accepted while space is short, or the
+/// keys of a frozen range could not even be deleted.
 pub fn growth(command: &[u8]) -> u64 {
     match Merge::decode(command) {
-        // No range is of generation 0: that only asks for the freeze that there is.
+        // No range has generation 0, so such a `Freeze` only queries an existing freeze.
         Ok(
             Merge::Freeze { generation: 0, .. }
             | Merge::Thaw { .. }
@@ -174,36 +188,36 @@ pub fn growth(command: &[u8]) -> u64 {
 }
 
 impl<'a> Merge<'a> {
-    /// The bytes for the log.
+    /// Encodes the command as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads the bytes of a log entry.
+    /// Decodes the payload of a log entry.
     pub fn decode(payload: &'a [u8]) -> Result<Merge<'a>, Refused> {
         decode(FORMAT, payload).ok_or(Refused::Undecodable)
     }
 }
 
 impl<'a> Export<'a> {
-    /// The bytes to send.
+    /// Encodes the query as the payload of a read request.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads what was sent.
+    /// Decodes the payload of a read request.
     pub fn decode(query: &'a [u8]) -> Result<Export<'a>, Refused> {
         decode(FORMAT, query).ok_or(Refused::Undecodable)
     }
 }
 
 impl Answer {
-    /// The byte form.
+    /// Encodes the answer.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads the byte form. None: another version's.
+    /// Decodes an answer. Returns `None` if it is not a merge answer that this version knows.
     pub fn decode(bytes: &[u8]) -> Option<Answer> {
         decode(FORMAT, bytes)
     }

@@ -1,9 +1,12 @@
-//! The command that splits a range, as the log of its group carries it, and what becomes of it: decided alike by every replica,
-//! from nothing but the command and the range as applied. Pure. Who wants a split, and where, is decided elsewhere.
+//! The log entry that splits a range, and the ranges that result from it.
 //!
-//! The group keeps the leftmost part. Each other part gets a new group, with a replica on every node that has one of the parent,
-//! in the same role. The replicas' ids are the numbers after the group's id. So the command names keys and ids, not descriptors.
-//! Every replica makes the same descriptors of them and of its own, and nothing in the command can contradict the range.
+//! Every replica computes the same result from only the command and the applied state of the range. This
+//! module does no I/O. `ranges/` decides when and where to split.
+//!
+//! The existing group keeps the leftmost part. Each other part gets a new group, which has a replica on the
+//! same nodes and in the same roles as the parent. The IDs of those replicas are the numbers that follow the
+//! new group's ID. The command therefore holds only keys and IDs. Each replica derives the new descriptors
+//! from these and from its own descriptor, so nothing in the command can contradict the range.
 
 use crate::kv::{Slice, tag};
 use crate::meta::descriptor::RangeDescriptor;
@@ -14,103 +17,106 @@ use multiraft::{GroupId, Membership, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// First byte of the command and of its answer; no other command of a data group begins so.
+/// The first byte of a split command and of its answer. No other command of a data group starts with it.
 const FORMAT: u8 = 0xa1;
 
-/// Parts that one command may make besides the one that stays.
+/// The maximum number of new ranges that one split creates.
 pub const PARTS_MAX: usize = 256;
 
-/// Splits a range. Answers [`Answer`].
+/// The command that splits a range. Its result is an [`Answer`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Split<'a> {
-    /// The range must be of this generation.
+    /// The generation that the range must have.
     pub generation: u64,
-    /// In key order.
+    /// The new ranges to create, in key order.
     #[serde(borrow)]
     pub parts: Vec<Part<'a>>,
 }
 
-/// A part that becomes a range of its own.
+/// A part of a range that a split turns into a new range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part<'a> {
-    /// Its first key.
+    /// The first key of the new range.
     #[serde(borrow)]
     pub start: Slice<'a>,
-    /// Its group. This id and as many after it as the parent has replicas were never used.
+    /// The ID of the new group. This ID must be unused, and so must one following ID for each replica of the
+    /// parent.
     pub group: u64,
 }
 
-/// What became of it.
+/// The result of a [`Split`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// These ranges are in the place of the one: its own first, then the new ones, in key order.
+    /// The split succeeded. Holds the descriptors of the shrunken parent and then of the new ranges, in key
+    /// order.
     Done(Vec<Described>),
-    /// Nothing was changed.
+    /// The split was rejected, and nothing was changed.
     Refused {
-        /// Why.
+        /// The reason for the rejection.
         why: Refused,
-        /// The range as it is.
+        /// The range's current descriptor.
         range: Described,
     },
 }
 
-/// Why a range is not split.
+/// The reason why a split was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// It was changed since it was looked at.
-    #[error("the range is of generation {0} by now")]
+    /// The range changed after the sender read its descriptor. Holds the current generation.
+    #[error("the range has changed and is now at generation {0}")]
     Generation(u64),
-    /// A change of its replicas is not complete.
-    #[error("its replicas are being changed: try again when that is over")]
+    /// The range is in the middle of a membership change, or is frozen for a merge.
+    #[error("the range's replicas are being changed: try again when the change is complete")]
     Changing,
-    /// A key does not lie behind the range's first one, before its end, and behind the key before it.
-    #[error("a split key lies outside the range, at its border, or out of order")]
+    /// A split key is not strictly inside the range, or is not greater than the previous split key.
+    #[error("a split key lies outside the range, on its boundary, or out of order")]
     Key,
-    /// Keys that share a tag stay together.
+    /// A split key would separate keys that share a tag.
     #[error("a split key lies inside a {{tag}}")]
     Tag,
-    /// There are none, or too many.
+    /// The command has no split keys, or more than `PARTS_MAX`.
     #[error("a range is split into 2 to {} parts at a time", PARTS_MAX + 1)]
     Count,
-    /// They are in use.
-    #[error("the ids of the new groups are in use")]
+    /// The IDs for the new groups and replicas overlap each other or IDs that the range already uses.
+    #[error("the IDs for the new ranges are already in use")]
     Ids,
-    /// Written by another version.
+    /// The payload is not a split that this version knows, or it was sent to the meta group.
     #[error("not a command this node understands")]
     Undecodable,
 }
 
-/// A range that is made, and who is in its group.
+/// A range that a split creates, with its initial membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRange {
-    /// The range, with its replicas.
+    /// The new range's descriptor, which includes its replicas.
     pub range: RangeDescriptor,
-    /// What they do.
+    /// The roles of the new range's replicas.
     pub membership: Membership,
 }
 
-/// True for the payload of a log entry that splits its range.
+/// Returns `true` if the payload of a log entry is a split.
 pub fn is_split(payload: &[u8]) -> bool {
     payload.first() == Some(&FORMAT)
 }
 
-/// The key at which a range may be split so that this one begins the right part: keys that share a tag stay together.
+/// Returns the split key that puts `key` at the start of the right part. For a tagged key this is the tag,
+/// because keys that share a tag must stay in one range.
 pub fn border(key: &[u8]) -> &[u8] {
     tag(key).unwrap_or(key)
 }
 
 impl<'a> Split<'a> {
-    /// The bytes for the log.
+    /// Encodes the split as the payload of a log entry.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads the bytes of a log entry.
+    /// Decodes the payload of a log entry.
     pub fn decode(payload: &'a [u8]) -> Result<Split<'a>, Refused> {
         decode(FORMAT, payload).ok_or(Refused::Undecodable)
     }
 
-    /// What it makes of a range: the part that stays, and the others.
+    /// Validates the split against `range`. Returns the parent's new descriptor and the new ranges.
     pub fn cut(
         &self,
         range: &RangeDescriptor,
@@ -150,7 +156,7 @@ impl<'a> Split<'a> {
         Ok(())
     }
 
-    /// The ids of each part are new to this group and to each other.
+    /// Checks that the ID blocks of the parts overlap neither each other nor the IDs that this group knows.
     fn check_ids(&self, range: &RangeDescriptor) -> Result<(), Refused> {
         let count = range.replicas.len() as u64;
         let mut blocks: Vec<u64> = self.parts.iter().map(|part| part.group).collect();
@@ -195,12 +201,12 @@ impl Part<'_> {
 }
 
 impl Answer {
-    /// The byte form.
+    /// Encodes the answer.
     pub fn encode(&self) -> Bytes {
         encode(FORMAT, self)
     }
 
-    /// Reads the byte form. None: another version's.
+    /// Decodes an answer. Returns `None` if it is not a split answer that this version knows.
     pub fn decode(bytes: &[u8]) -> Option<Answer> {
         decode(FORMAT, bytes)
     }

@@ -1,24 +1,24 @@
-//! The names of the rows that store the answers of commands that take effect once (`txn/once.rs`).
+//! The keys of the rows that store the answers to `Command::Once` (`txn/once.rs`).
 
 use super::span::Span;
 use crate::operands::Mark;
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// First byte of the rows of answers: right behind those of user keys.
+/// The first byte of the row key of a stored answer. These rows sort directly after the rows of user keys.
 pub(crate) const ANSWER: u8 = 0x11;
 
-/// No answer has this row or one behind it.
+/// The exclusive upper bound of the row keys of stored answers.
 pub(crate) const BEHIND: &[u8] = &[ANSWER + 1];
 
-/// The rows of the answers to commands that were routed by the keys of a span: from the first one up to the second.
+/// Returns the start (inclusive) and end (exclusive) of the rows that store answers for the keys in `span`.
 pub(crate) fn answer_rows(span: Span<'_>) -> (Bytes, Bytes) {
     let end = span.end.map(|end| answers_of(end, 0).freeze());
     let end = end.unwrap_or(Bytes::from_static(BEHIND));
     (answers_of(span.start, 0).freeze(), end)
 }
 
-/// The front of a key's answers. The key's zeros are escaped, so that the answers of all keys lie in the order of the keys,
-/// whatever follows them.
+/// Returns the prefix that all answer rows of `key` share, with capacity for `more_bytes`. Zero bytes in the
+/// key are escaped, so that answer rows sort in the order of their user keys, whatever suffix follows.
 fn answers_of(key: &[u8], more_bytes: usize) -> BytesMut {
     let mut row = BytesMut::with_capacity(1 + key.len() + more_bytes);
     row.put_u8(ANSWER);
@@ -34,7 +34,7 @@ fn answers_of(key: &[u8], more_bytes: usize) -> BytesMut {
 pub(crate) fn answer_row(key: &[u8], mark: &Mark) -> Bytes {
     const MARK_BYTES: usize = 2 + 16 + 8;
     let mut row = answers_of(key, MARK_BYTES);
-    row.put_slice(&[0, 1]); // less than any escaped zero, and than any other byte
+    row.put_slice(&[0, 1]); // This terminator sorts before an escaped zero and any other key byte.
     row.put_u128(mark.client);
     row.put_u64(mark.number);
     row.freeze()

@@ -20,7 +20,7 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) counters: Counters,
     pub(crate) loaded: Counters,
     pub(crate) span: Span<'s>,
-    /// Of transactions.
+    /// The number of transaction steps in this batch so far.
     pub(crate) steps: u64,
 }
 
@@ -30,7 +30,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Applier::begin_within(state, Span::ALL)
     }
 
-    /// Begins a batch of a group that serves these keys; commands that name others change nothing but the clock.
+    /// Begins a batch of a group that serves the keys in `span`. A command that names any other key is
+    /// rejected, and only its timestamp takes effect.
     pub fn begin_within(state: &'s mut S, span: Span<'s>) -> Self {
         let counters = Counters::load(state);
         Applier {
@@ -42,7 +43,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    /// Ends the batch. Without it the counters are lost. Returns what `outlook` would say now.
+    /// Finishes the batch, and returns the range's statistics. The caller must call this, because it saves
+    /// the counters.
     pub fn finish(self) -> RangeStats {
         if self.counters != self.loaded {
             self.counters.save(self.state);
@@ -53,7 +55,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    /// Removes keys whose deadline has come, no more than `PURGE_KEYS_MAX`.
+    /// Deletes up to `PURGE_KEYS_MAX` expired keys.
     pub(crate) fn purge(&mut self) {
         if self.counters.next_expiry > self.counters.clock {
             return;
@@ -73,7 +75,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         for (index_row, deadline) in due {
             self.state.delete(&index_row);
             let (_, key) = read_deadline_row(&index_row).expect("it was read before");
-            // A split takes keys away and leaves their index. A merge brings them back, perhaps with other deadlines, or not at all.
+            // The index row may be stale. A split moves keys away but leaves their index rows, and a later
+            // merge may bring the keys back with other deadlines, or not at all.
             let found = self.span.contains(key).then(|| self.find_head(key));
             if let Some(found) = found.filter(|found| found.stored_deadline == Some(deadline)) {
                 self.uncount(&found.row, found.stored_bytes.expect("it has a deadline"));
@@ -84,7 +87,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         self.counters.next_expiry = next;
     }
 
-    /// The version of a key that exists.
+    /// Returns the version of `key`, or `None` if the key does not exist.
     pub(crate) fn version(&self, key: &[u8]) -> Option<u64> {
         self.find_head(key).live.map(|live| live.version)
     }
@@ -95,7 +98,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Found::new(row, bytes.map(whole), self.counters.clock)
     }
 
-    /// The same for whoever does not look at the value, which may be long: only the beginning of it is there.
+    /// Finds a key without loading its whole value, which may be large. The result may hold only a prefix of
+    /// the value.
     pub(crate) fn find_head(&self, key: &[u8]) -> Found {
         let row = user_row(key);
         let head = self.state.head(&row);
@@ -112,7 +116,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Found::new(row, head, self.counters.clock)
     }
 
-    /// The deadline that a lifetime means now.
+    /// Converts `lifetime` to a deadline at the current group clock. `old` is the key's current deadline.
     pub(crate) fn deadline(&self, lifetime: Lifetime, old: Option<u64>) -> Result<Option<u64>, Failure> {
         let now = i64::try_from(self.counters.clock).map_err(|_| Failure::InvalidLifetime)?;
         let deadline = match lifetime {
@@ -124,7 +128,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Ok(Some(deadline.max(0).unsigned_abs()))
     }
 
-    /// Writes, or removes if the deadline is past already.
+    /// Writes a value with the given deadline, or deletes the key if that deadline has already passed.
     pub(crate) fn write_until(&mut self, found: &Found, deadline: Option<u64>, value: &[u8]) {
         match deadline {
             Some(deadline) if deadline <= self.counters.clock => self.remove(found),
@@ -141,7 +145,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         self.state.put(found.row.clone(), record);
     }
 
-    /// Writes a value without a deadline, whatever is there.
+    /// Writes a value without a deadline, replacing any existing value.
     pub(crate) fn overwrite(&mut self, key: &[u8], value: &[u8]) {
         self.counters.version += 1;
         let record = Record::encode(self.counters.version, None, &[value]);
@@ -153,7 +157,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    /// Its place is taken by a row with this deadline.
+    /// Updates the counters and the deadline index for the replacement of the row `old` by a row with
+    /// `deadline`.
     fn retire(&mut self, old: &Found, deadline: Option<u64>) {
         if let Some(bytes) = old.stored_bytes {
             self.uncount(&old.row, bytes);
@@ -184,25 +189,26 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     }
 }
 
-/// A key's row as a command finds it.
+/// The result of looking up a key.
 pub(crate) struct Found {
     row: Bytes,
-    /// A row of so many bytes is there, though perhaps past its deadline.
+    /// The size of the stored row in bytes, even if the key has expired. `None` if no row is stored.
     stored_bytes: Option<usize>,
-    /// That row's deadline.
+    /// The deadline of the stored row, even if it has passed.
     stored_deadline: Option<u64>,
-    /// The row, if the key exists.
+    /// The decoded row, or `None` if the key is absent or has expired.
     pub(crate) live: Option<Record>,
 }
 
-/// A row where the beginning of one is enough.
+/// Converts a complete row to the form that `State::head` returns: its bytes and its length.
 fn whole(row: Bytes) -> (Bytes, usize) {
     let length = row.len();
     (row, length)
 }
 
 impl Found {
-    /// By a row, or its beginning, and the length of the whole.
+    /// Creates a lookup result from the row key and from `head`, which holds the stored row or a prefix of
+    /// it, and the row's full length.
     pub(crate) fn new(row: Bytes, head: Option<(Bytes, usize)>, clock: u64) -> Found {
         let stored_bytes = head.as_ref().map(|(_, length)| *length);
         let stored =
@@ -219,12 +225,12 @@ impl Found {
         user_key(&self.row).expect("a found row is a user key's")
     }
 
-    /// The deadline of a key that exists.
+    /// Returns the key's deadline, or `None` if the key has none or does not exist.
     pub(crate) fn deadline(&self) -> Option<u64> {
         self.live.as_ref()?.deadline
     }
 
-    /// The value of a key that exists, or nothing.
+    /// Returns the key's value, which is empty if the key does not exist.
     pub(crate) fn value(&self) -> Bytes {
         self.live
             .as_ref()

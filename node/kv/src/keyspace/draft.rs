@@ -1,6 +1,8 @@
-//! Changes to a group's rows that may still be dropped. Reads through a draft see them; the rows below do not change until they
-//! are kept. EXEC runs over one: its steps see their own changes, and no row changes before all answers are there and are known
-//! to fit.
+//! A write buffer over a group's rows, which can be committed or discarded.
+//!
+//! Reads through a draft see its changes, but the underlying rows do not change until [`Draft::keep`] is
+//! called. `Command::Exec` runs on a draft, so its steps see each other's writes, and no row changes until
+//! all answers are known to fit within the limits.
 
 use crate::keyspace::state::{State, Visit, VisitHeads, is_empty};
 use bytes::Bytes;
@@ -8,17 +10,17 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-/// See the module. Dropped, it has changed nothing.
+/// Uncommitted changes to a group's rows. Dropping the draft discards them.
 pub(crate) struct Draft<'a> {
     below: &'a mut dyn State,
-    /// None: removed.
+    /// The new value of each changed row. `None` marks a deleted row.
     changed: BTreeMap<Bytes, Option<Bytes>>,
-    /// Bytes of the rows that were read and written.
+    /// The total size in bytes of the rows that were read or written through the draft.
     touched: Cell<usize>,
 }
 
 impl<'a> Draft<'a> {
-    /// Nothing is changed yet.
+    /// Creates an empty draft on top of the state `below`.
     pub(crate) fn over(below: &'a mut dyn State) -> Draft<'a> {
         Draft {
             below,
@@ -27,7 +29,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Bytes of the rows that were read and written through it.
+    /// Returns the total size in bytes of the rows that were read or written through the draft.
     pub(crate) fn touched(&self) -> usize {
         self.touched.get()
     }
@@ -36,7 +38,7 @@ impl<'a> Draft<'a> {
         self.touched.set(self.touched.get() + row);
     }
 
-    /// Makes all changes.
+    /// Commits all changes to the underlying state.
     pub(crate) fn keep(self) {
         for (row, value) in self.changed {
             match value {
@@ -121,7 +123,7 @@ impl State for Draft<'_> {
     }
 }
 
-/// So that a draft can lie over any state, whatever its type.
+/// Lets a draft wrap any state as `dyn State`, including a state whose type is unsized.
 impl<S: State + ?Sized> State for &mut S {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         (**self).get(key)
@@ -171,7 +173,7 @@ mod tests {
         vec![number].into()
     }
 
-    /// Rows between the bounds, as far as `most` of them.
+    /// Returns up to `most` rows between `start` and `end`.
     fn seen(state: &dyn State, start: u8, end: u8, most: usize) -> Vec<(Bytes, Bytes)> {
         let (start, end, mut seen) = ([start], [end], Vec::new());
         state.scan(

@@ -1,9 +1,12 @@
-//! Redis's glob patterns (`*`, `?`, `[a-z]`, `[^a]`, `\x`) over bytes, in time |pattern| x |text| at worst.
+//! Matches byte strings against Redis glob patterns (`*`, `?`, `[a-z]`, `[^a]`, `\x`).
+//!
+//! In the worst case, the time is proportional to the length of the pattern times the length of the text.
 
-/// True if the whole text matches.
+/// Returns `true` if all of `text` matches `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
-    // Where to go on if the text after the last star does not match: one byte more for the star.
+    // The pattern and text positions after the last `*`. On a mismatch, that `*` consumes one more byte and
+    // matching resumes.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
@@ -33,7 +36,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// If the first element of the pattern takes this byte: the element's length.
+/// Returns the length of the first element of `pattern` if that element matches `byte`.
 fn element(pattern: &[u8], byte: u8) -> Option<usize> {
     match *pattern {
         [] => None,
@@ -47,7 +50,8 @@ fn element(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether a class (after its `[`) takes the byte, and its length with the `]`; an unclosed class ends the pattern.
+/// Returns whether a character class matches `byte`, and the length of the class including its `]`. `class`
+/// starts after the `[`. An unclosed class extends to the end of the pattern.
 fn class_takes(class: &[u8], byte: u8) -> (bool, usize) {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);

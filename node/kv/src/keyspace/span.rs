@@ -1,23 +1,26 @@
-//! The keys that a group serves. Commands and queries that name other keys are answered `WrongRange`: deterministic, because the
-//! bounds are part of the replicated state.
+//! The span of keys that a group serves.
 //!
-//! A read is checked once, when it is evaluated, and not again before its answer leaves: both are in one turn, and nothing is
-//! applied in between. A read whose index was taken after a split committed is evaluated after the split was applied. One from
-//! before may still see the old range, for it is concurrent with every write of the child.
+//! A command or query that names a key outside the span fails with `WrongRange`. The check is deterministic,
+//! because the bounds are part of the replicated state.
+//!
+//! A read is checked only once, when it is evaluated. Its answer is sent in the same worker turn, and no
+//! entry is applied in between. If a read obtained its read index after a split committed, it is evaluated
+//! after the split is applied. An earlier read may still see the old bounds, which is linearizable because
+//! that read is concurrent with every write to the child range.
 
 use crate::encoding::Slice;
 
-/// A span of user keys.
+/// A half-open interval of user keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span<'a> {
-    /// First key, included.
+    /// The inclusive lower bound of the span.
     pub start: &'a [u8],
-    /// First key after it; None: to the end of the key space.
+    /// The exclusive upper bound of the span, or `None` for the end of the key space.
     pub end: Option<&'a [u8]>,
 }
 
 impl<'a> Span<'a> {
-    /// From `start` up to `end`, which is not in it.
+    /// Creates the span from `start` (inclusive) to `end` (exclusive).
     pub(crate) fn new(start: Slice<'a>, end: Option<Slice<'a>>) -> Span<'a> {
         Span {
             start: start.0,
@@ -25,23 +28,23 @@ impl<'a> Span<'a> {
         }
     }
 
-    /// Every key.
+    /// The span that contains every key.
     pub const ALL: Span<'static> = Span {
         start: &[],
         end: None,
     };
 
-    /// True for a key of this span.
+    /// Returns `true` if `key` lies within the span.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start <= key && self.end.is_none_or(|end| key < end)
     }
 
-    /// True when it holds no key.
+    /// Returns `true` if the span contains no key.
     pub fn is_empty(&self) -> bool {
         self.end.is_some_and(|end| end <= self.start)
     }
 
-    /// True when it holds every key of the other one.
+    /// Returns `true` if this span contains every key of `other`.
     pub(crate) fn covers(&self, other: Span<'_>) -> bool {
         let ends_within = match (self.end, other.end) {
             (None, _) => true,
@@ -51,7 +54,8 @@ impl<'a> Span<'a> {
         other.is_empty() || (self.start <= other.start && ends_within)
     }
 
-    /// Where a walk up to `end` must leave this span, if it goes beyond it, and where it ends within.
+    /// Clips a scan that runs up to `end` to this span. Returns the key at which the scan continues in the
+    /// next range, if it extends beyond this span, and the end of the scan within this span.
     pub(crate) fn cut<'k>(&self, end: Option<&'k [u8]>) -> (Option<&'k [u8]>, Option<&'k [u8]>)
     where
         'a: 'k,

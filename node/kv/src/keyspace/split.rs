@@ -1,13 +1,15 @@
-//! What a split or a merge does to the rows that a group keeps for itself. User keys stay where they are; which of them are whose is decided
-//! elsewhere.
+//! Updates a group's internal rows when its range splits or merges.
 //!
-//! The child goes on with its parent's clock and versions: no key comes back to life, and no version comes twice.
+//! User keys do not move here. The caller decides which range owns them. The child of a split inherits its
+//! parent's clock and version counter, so an expired key never reappears and no version is used twice.
 //!
-//! After a split, neither group knows how many keys and bytes it has, and the child has no index of deadlines. Finding out in the
-//! entry that splits would mean to look at all keys, and would stop the group for as long. So both count their keys anew, some
-//! with every empty `Batch`, which the node proposes as long as there is something to do (`ranges/upkeep.rs`). Meanwhile a key exists or not as
-//! always, by its own deadline. Expired keys are purged a little later, and whoever asks how many keys there are waits until all
-//! are counted.
+//! After a split, neither group knows how many keys and bytes it holds, and the child has no deadline index.
+//! Scanning all keys in the split entry would block the group for the whole scan. So both groups recount
+//! their keys incrementally. Each empty `Batch` counts some keys, and the node proposes such batches until
+//! the count is complete (`node/src/ranges/upkeep.rs`).
+//!
+//! Meanwhile, each key's own deadline still decides whether it exists. Expired keys are purged slightly
+//! later, and a request for the number of keys takes longer, because it must count the remaining keys.
 
 use crate::keyspace::answer_rows::answer_rows;
 use crate::keyspace::applier::Applier;
@@ -20,15 +22,17 @@ use multiraft::Stamp;
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 
-/// By so much a merge may shorten the life of a key.
+/// The largest tolerated difference between the clocks of two merging ranges. A merge can shorten a key's
+/// time to live by this much.
 const CLOCKS_APART_MS_MAX: u64 = 5000;
 
-/// What a child begins with.
+/// The initial clock and counters of a range that is created by a split.
 #[derive(Clone, Debug)]
 pub struct Inherited(Counters);
 
 impl Inherited {
-    /// Of a group that has just lost keys to a child.
+    /// Returns the counters for the child of a split, and resets the key and byte counts of `parent` so that
+    /// it recounts them.
     pub fn of<S: State + ?Sized>(parent: &mut S) -> Inherited {
         let uncounted = Counters {
             keys: 0,
@@ -43,14 +47,14 @@ impl Inherited {
         })
     }
 
-    /// The child's first rows.
+    /// Writes the inherited counters into the rows of `child`.
     pub fn leave<S: State + ?Sized>(&self, child: &mut S) {
         self.0.save(child);
     }
 }
 
-/// The rows that belong to the keys of a span: their own, and the answers of commands about them. Each from the first one up to
-/// the second, which is not among them.
+/// Returns the two intervals of rows that belong to the keys in `span`: the keys' own rows, and their stored
+/// answers. Each interval has an inclusive start and an exclusive end.
 pub fn rows_of(span: Span<'_>) -> [(Bytes, Bytes); 2] {
     let (_, end) = user_rows();
     let end = match (span.end, end) {
@@ -61,7 +65,7 @@ pub fn rows_of(span: Span<'_>) -> [(Bytes, Bytes); 2] {
     [(user_row(span.start), end), answer_rows(span)]
 }
 
-/// Keys that `counters` does not count yet; None: more than `most`.
+/// Counts the keys that `counters` does not include yet. Returns `None` if there are more than `most`.
 pub(crate) fn left_to_count<S: State + ?Sized>(
     state: &S,
     counters: &Counters,
@@ -72,7 +76,7 @@ pub(crate) fn left_to_count<S: State + ?Sized>(
         return Some(0);
     };
     let (start, mut keys) = (user_row(from), 0);
-    let [(_, end), _] = rows_of(span); // behind it there may be rows of a neighbour that the range is about to absorb
+    let [(_, end), _] = rows_of(span); // Rows past the end may belong to a neighbour that is being merged in.
     state.scan_heads(Bound::Included(&start), Bound::Excluded(&end), &mut |_, _, _| {
         keys += 1;
         match keys > most {
@@ -84,7 +88,7 @@ pub(crate) fn left_to_count<S: State + ?Sized>(
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// A key's row is there now, with a record of so many bytes.
+    /// Adds a newly written row, whose record is `record_bytes` long, to the key and byte counts.
     pub(crate) fn count(&mut self, row: &[u8], record_bytes: usize) {
         if self.is_counted(row) {
             self.counters.keys += 1;
@@ -92,7 +96,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// It is not there any more.
+    /// Subtracts a deleted or replaced row from the key and byte counts.
     pub(crate) fn uncount(&mut self, row: &[u8], record_bytes: usize) {
         if self.is_counted(row) {
             self.counters.keys -= 1;
@@ -100,20 +104,20 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// True if the counters include this key, if it exists.
+    /// Returns `true` if the counters cover `row`, which means that no recount has yet to reach it.
     fn is_counted(&self, row: &[u8]) -> bool {
         let uncounted = self.counters.uncounted.as_ref();
         uncounted.is_none_or(|from| user_key(row) < Some(&from[..]))
     }
 
-    /// Counts the next keys that a split left uncounted, and puts them into the index of deadlines.
+    /// Counts the next keys that a split or a merge left uncounted, and adds them to the deadline index.
     pub(crate) fn count_some(&mut self) {
         let Some(from) = self.counters.uncounted.take() else {
             return;
         };
         let (mut keys, mut size, mut deadlines) = (0, 0, Vec::new());
         let (mut next, start) = (None, user_row(&from));
-        // Behind the range's end there may be rows of a neighbour that it is about to absorb.
+        // Stop at the range's end, because later rows may belong to a neighbour that is being merged in.
         let end = self.span.end.map(user_row);
         let end = end
             .as_ref()
@@ -144,18 +148,18 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 }
 
-/// What a range knows besides its rows, and whoever takes its keys must know, too.
+/// The clock and counters that a range passes to the surviving range of a merge, in addition to its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     clock: u64,
     version: u64,
     answers_until: u64,
-    /// Something in it waits for its clock.
+    /// Whether the range may hold keys or stored answers that expire.
     has_deadlines: bool,
 }
 
 impl Totals {
-    /// As of now.
+    /// Reads the current totals from a range's rows.
     pub fn of<S: State + ?Sized>(state: &S) -> Totals {
         let counters = Counters::load(state);
         Totals {
@@ -166,15 +170,20 @@ impl Totals {
         }
     }
 
-    /// Whether a range whose time is `stamp` may take these keys. The later clock counts for all keys then, and those that went by the
-    /// other one end early by the difference. The taker may get keys with deadlines at any time, so it never takes a clock far ahead.
+    /// Returns `true` if a range whose time is `stamp` may absorb the range that these totals describe.
+    ///
+    /// After the merge, the later of the two clocks applies to all keys, so the keys of the other range
+    /// expire early by the difference. The surviving range can receive keys with deadlines at any time, so it
+    /// never accepts a clock that is far ahead of its own.
     pub fn agrees_with(&self, stamp: Stamp) -> bool {
         self.clock.abs_diff(stamp.0) <= CLOCKS_APART_MS_MAX || (self.clock < stamp.0 && !self.has_deadlines)
     }
 }
 
-/// A group has the keys from `start` on, too, which were another one's. No key comes back to life, and no version comes twice. They are
-/// counted as after a split.
+/// Updates a group's counters after it has absorbed the keys from `start` onwards in a merge.
+///
+/// The group takes the larger clock and version counter, so an expired key never reappears and no version is
+/// used twice. The new keys are counted incrementally, as after a split.
 pub fn absorb<S: State + ?Sized>(state: &mut S, start: &[u8], other: &Totals) {
     let mut counters = Counters::load(state);
     counters.clock = counters.clock.max(other.clock);

@@ -1,35 +1,43 @@
-//! How the state machine sees one group's rows, and the row that holds the group's clock and counters. Where rows live
-//! (memtables, redb, a map in a test) is the implementor's business.
+//! The storage interface of the state machine, and the row that holds a group's clock and counters.
 //!
-//! The counters are exact, the bytes included: a write knows the row that it replaces. So the leader sees at once when a range is
-//! too large. (Systems on LSM trees estimate the size from samples and file properties.)
+//! The implementation of [`State`] decides where rows are stored: in memtables and redb, or in a map in
+//! tests.
+//!
+//! The key and byte counts are exact, because every write knows the row that it replaces. The leader
+//! therefore notices immediately when a range is too large. Systems built on LSM trees usually estimate the
+//! size from samples and file properties instead.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use multiraft::Stamp;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-/// Takes a row and says whether to go on.
+/// A scan callback. It receives a row's key and value, and returns whether the scan continues.
 pub type Visit<'v> = &'v mut (dyn FnMut(&[u8], &Bytes) -> ControlFlow<()> + 'v);
 
-/// Takes a row's key, the beginning of the row (see [`State::head`]) and the length of the whole, and says whether to go on.
+/// A scan callback that receives a row's key, its head (see [`State::head`]) and its full length, and returns
+/// whether the scan continues.
 pub type VisitHeads<'v> = &'v mut (dyn FnMut(&[u8], &Bytes, usize) -> ControlFlow<()> + 'v);
 
-/// One group's rows, ordered by key. Reads see earlier writes. No error path: what cannot be read ends the process.
+/// The rows of one group, ordered by key.
+///
+/// Reads see earlier writes. The methods return no errors, because the process exits if a row cannot be read.
 pub trait State {
-    /// The row at this key.
+    /// Returns the row at `key`, if there is one.
     fn get(&self, key: &[u8]) -> Option<Bytes>;
-    /// Writes a row; replaces the one at this key.
+    /// Writes a row, replacing any existing row at `key`.
     fn put(&mut self, key: Bytes, value: Bytes);
-    /// Writes a row and returns the one that was at this key: cheaper than `get` and `put`.
+    /// Writes a row, and returns the previous row at `key`. This is cheaper than `get` followed by `put`.
     fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes>;
-    /// Removes a row; it may be absent.
+    /// Deletes the row at `key`, if there is one.
     fn delete(&mut self, key: &[u8]);
-    /// Visits the rows between the bounds in key order until told to stop.
+    /// Calls `visit` for each row between the bounds, in key order, until it returns `Break`.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>);
 
-    /// The beginning of the row at this key, and the length of the whole: for whoever wants no value, which may be long. Of a
-    /// user key it has all that a record says besides the value.
+    /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
+    ///
+    /// This avoids loading a large value that the caller does not need. For a user key, the head contains
+    /// every field of the record except the value.
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         self.get(key).map(|row| (row.clone(), row.len()))
     }
@@ -45,7 +53,7 @@ pub trait State {
         self.replace(key, value).map(|row| (row.clone(), row.len()))
     }
 
-    /// As `scan`, with the beginnings of rows.
+    /// Scans as `scan` does, but passes only the head and the full length of each row to `visit`.
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
         self.scan(start, end, &mut |key, row| visit(key, row, row.len()));
     }
@@ -80,7 +88,7 @@ impl State for BTreeMap<Bytes, Bytes> {
     }
 }
 
-/// True if no key lies between the bounds (the standard map panics on those).
+/// Returns `true` if the bounds are inverted or enclose no key. `BTreeMap::range` panics on some such bounds.
 pub(crate) fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {
         (Bound::Included(start), Bound::Included(end)) => start > end,
@@ -91,48 +99,54 @@ pub(crate) fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     }
 }
 
-/// The largest stamp applied in this group.
+/// Returns the group clock, which is the largest timestamp that the group has applied.
 pub fn clock<S: State + ?Sized>(state: &S) -> Stamp {
     Stamp(Counters::load(state).clock)
 }
 
-/// When the next key may expire (milliseconds since 1970): a lower bound. The leader proposes a stamp once it has
-/// passed, so that expired keys leave the state without traffic. None: no key has a deadline.
+/// Returns a lower bound for the time at which the next key or stored answer expires, in milliseconds
+/// since 1970. Returns `None` if nothing has a deadline.
+///
+/// Once that time has passed, the leader proposes an entry with a new timestamp, so that expired keys are
+/// deleted even if the range has no traffic.
 pub fn next_expiry<S: State + ?Sized>(state: &S) -> Option<u64> {
     Counters::load(state).next_stamp_due()
 }
 
-/// What the node wants to know of a group after a batch.
+/// The statistics of a range that the node reads after each batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RangeStats {
-    /// See [`next_expiry`].
+    /// The earliest time at which a key may expire. See [`next_expiry`].
     pub next_expiry: Option<u64>,
-    /// Bytes of its user keys and their values; None: they are being counted.
+    /// The total size of the range's user keys and values in bytes, or `None` while they are being recounted.
     pub bytes: Option<u64>,
-    /// Bytes of a key with its value, on average.
+    /// The average size of a key with its value, in bytes.
     pub row_bytes: u64,
-    /// Commands and queries that the batch ran as steps of transactions.
+    /// The number of commands and queries that the batch ran as steps of transactions.
     pub steps: u64,
 }
 
-/// As after the last batch.
+/// Returns the range's statistics as of the last finished batch.
 pub fn range_stats<S: State + ?Sized>(state: &S) -> RangeStats {
     Counters::load(state).range_stats()
 }
 
-/// First byte of user keys' rows.
+/// The first byte of the row key of every user key.
 pub(crate) const USER: u8 = 0x10;
-/// First byte of the index of deadlines: then the deadline, big-endian, then the user key.
+/// The first byte of a row key in the deadline index. It is followed by the big-endian deadline and the user
+/// key.
 const DEADLINE: u8 = 0x01;
-/// The row of the group's clock and counters.
+/// The key of the row that holds the group's clock and counters.
 const COUNTERS: &[u8] = &[0x00, 0x00];
-/// Formats of that row. With an even one, the first key that is not counted yet stands behind it. The first two are of
-/// versions that did not count bytes: there, everything is to be counted anew. The last two say how long answers are kept.
+/// The valid format bytes of the counters row.
+///
+/// In the even formats, the first uncounted key follows the counters. Formats 1 and 2 come from versions that
+/// did not count bytes, so such a range must be recounted. Formats 5 and 6 add `answers_until`.
 const COUNTERS_FORMATS: std::ops::RangeInclusive<u8> = 1..=6;
-/// What is written now, where no answers are kept and everything is counted.
+/// The format of the counters row when the group stores no answers and has counted all keys.
 const COUNTERS_FORMAT: u8 = 3;
 
-/// The row of a user key.
+/// Returns the row key under which the user key `key` is stored.
 pub fn user_row(key: &[u8]) -> Bytes {
     let mut row = BytesMut::with_capacity(1 + key.len());
     row.put_u8(USER);
@@ -140,18 +154,18 @@ pub fn user_row(key: &[u8]) -> Bytes {
     row.freeze()
 }
 
-/// The user key of a row, if it is one.
+/// Returns the user key within a row key, or `None` if the row does not hold a user key.
 pub(crate) fn user_key(row: &[u8]) -> Option<&[u8]> {
     row.split_first()
         .and_then(|(first, key)| (*first == USER).then_some(key))
 }
 
-/// Every user key lies in here.
+/// Returns the bounds that enclose the rows of all user keys.
 pub(crate) fn user_rows() -> (Bound<&'static [u8]>, Bound<&'static [u8]>) {
     (Bound::Included(&[USER]), Bound::Excluded(&[USER + 1]))
 }
 
-/// The row that finds `key` by its deadline.
+/// Returns the row key of the entry for `key` in the deadline index.
 pub(crate) fn deadline_row(deadline: u64, key: &[u8]) -> Bytes {
     let mut row = BytesMut::with_capacity(9 + key.len());
     row.put_u8(DEADLINE);
@@ -160,14 +174,14 @@ pub(crate) fn deadline_row(deadline: u64, key: &[u8]) -> Bytes {
     row.freeze()
 }
 
-/// The deadline and user key of an index row.
+/// Decodes a row key of the deadline index into its deadline and its user key.
 pub(crate) fn read_deadline_row(row: &[u8]) -> Option<(u64, &[u8])> {
     let (first, rest) = row.split_first()?;
     let (deadline, key) = rest.split_first_chunk::<8>()?;
     (*first == DEADLINE).then(|| (u64::from_be_bytes(*deadline), key))
 }
 
-/// Every index row lies in here.
+/// Returns the bounds that enclose all rows of the deadline index.
 pub(crate) fn deadline_rows() -> (Bound<&'static [u8]>, Bound<&'static [u8]>) {
     (Bound::Included(&[DEADLINE]), Bound::Excluded(&[DEADLINE + 1]))
 }
@@ -175,19 +189,21 @@ pub(crate) fn deadline_rows() -> (Bound<&'static [u8]>, Bound<&'static [u8]>) {
 /// The group's clock and counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counters {
-    /// The largest stamp applied (milliseconds).
+    /// The group clock: the largest applied timestamp, in milliseconds since 1970.
     pub clock: u64,
-    /// Grows by one with every change of a key; the version of the key it changed.
+    /// A counter that increases by one whenever a key changes. The new value becomes that key's version.
     pub(crate) version: u64,
-    /// User keys present, those past their deadline but not yet purged included, up to `uncounted`.
+    /// The number of stored user keys before `uncounted`, including expired keys that are not purged yet.
     pub(crate) keys: u64,
-    /// The bytes of their rows, names included.
+    /// The total size in bytes of the counted rows, including their keys.
     pub(crate) bytes: u64,
-    /// No index row has a smaller deadline. `u64::MAX`: there is none.
+    /// A lower bound for the deadlines in the deadline index, or `u64::MAX` if the index is empty.
     pub(crate) next_expiry: u64,
-    /// After a split: from this key on they are neither counted nor, perhaps, in the index. See `split`.
+    /// The first key that has not been recounted since a split or a merge (`split.rs`). This key and later
+    /// ones are missing from the counts, and may be missing from the deadline index. `None` if all keys are
+    /// counted.
     pub(crate) uncounted: Option<Bytes>,
-    /// No answer is kept for longer (see `once`). 0: there is none.
+    /// The time by which all stored answers have expired (`txn/once.rs`), or 0 if none is stored.
     pub(crate) answers_until: u64,
 }
 
@@ -201,7 +217,9 @@ impl Counters {
         }
     }
 
-    /// When the next key may expire, or all answers have: at any time while some keys may not be in the index.
+    /// Returns the time at which the group next needs a timestamp: when a key may expire, or when all stored
+    /// answers have expired. Returns 0 during a recount, because some keys may be missing from the deadline
+    /// index.
     pub(crate) fn next_stamp_due(&self) -> Option<u64> {
         let answers = (self.answers_until > 0).then_some(self.answers_until);
         let keys = (self.next_expiry != u64::MAX).then_some(self.next_expiry);
@@ -211,6 +229,7 @@ impl Counters {
         }
     }
 
+    /// Loads the counters from a group's rows. A new group has the default counters.
     pub fn load<S: State + ?Sized>(state: &S) -> Counters {
         state
             .get(COUNTERS)
@@ -251,6 +270,7 @@ impl Counters {
         }
     }
 
+    /// Writes the counters to a group's rows.
     pub fn save<S: State + ?Sized>(&self, state: &mut S) {
         let uncounted = self.uncounted.as_deref();
         let keeps_answers = self.answers_until > 0;

@@ -1,6 +1,7 @@
-//! The tag of a key: a leading `{tag}`. Keys that share a tag always live in one group, whatever the ranges are.
+//! Key tags. A key's tag is a leading `{tag}`, and keys that share a tag always belong to the same range.
 
-/// The tag, braces included, so that it is a prefix of the key; `{}` is no tag.
+/// Returns the tag of `key` including its braces, so the result is a prefix of the key. An empty `{}` is not
+/// a tag.
 pub fn tag(key: &[u8]) -> Option<&[u8]> {
     if key.first() != Some(&b'{') {
         return None;
@@ -9,7 +10,7 @@ pub fn tag(key: &[u8]) -> Option<&[u8]> {
     (close > 1).then(|| &key[..=close])
 }
 
-/// True if one command may touch both keys atomically: they are equal or share a tag.
+/// Returns `true` if one command may access both keys atomically, because they are equal or share a tag.
 pub fn together(first: &[u8], second: &[u8]) -> bool {
     first == second || matches!((tag(first), tag(second)), (Some(a), Some(b)) if a == b)
 }

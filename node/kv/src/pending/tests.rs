@@ -1,4 +1,4 @@
-//! The keys that pending entries block, and the entries that are barriers.
+//! Tests which keys unapplied entries block for reads, and which entries are barriers.
 
 use super::*;
 use crate::{BitOperation, KeyCommand, Mark, Operation, Step, StringCommand};

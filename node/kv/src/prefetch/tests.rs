@@ -1,4 +1,5 @@
-//! A prefetch reads exactly the rows that applying reads, and whole values only where applying does.
+//! Tests that a prefetch reads exactly the rows that applying reads, and loads whole values only where
+//! applying does.
 
 use super::*;
 use crate::keyspace::state::{Visit, VisitHeads};

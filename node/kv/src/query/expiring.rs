@@ -1,5 +1,8 @@
-//! How many keys have a deadline, and how long these still live: for INFO. As a `MultiGet`, this has a format byte of its own: older
-//! nodes answer `Undecodable`, and it can be no step of a transaction.
+//! The query that counts the keys with a deadline and sums their remaining time to live, for the Redis
+//! command INFO.
+//!
+//! Like `MultiGet`, this query has its own format byte. Older nodes therefore answer `Undecodable`, and it
+//! cannot be a step of a transaction.
 
 use crate::answer;
 use crate::encoding::{Slice, Undecodable};
@@ -12,26 +15,33 @@ use std::ops::{Bound, ControlFlow};
 
 const FORMAT: u8 = 3;
 
-/// Answers `Values`: of the group's next `limits::SCAN_EXAMINED_MAX` keys with a deadline, in that order, how many there are, and how
-/// many milliseconds they have left together (eight bytes each, little-endian), and where to go on, if that was not all.
+/// A query that examines up to `limits::SCAN_EXAMINED_MAX` keys with a deadline, in the order of their
+/// deadlines.
+///
+/// Answers `Values` with three elements: the number of keys, the sum of their remaining milliseconds, and the
+/// cursor at which to continue, if any. The numbers are eight little-endian bytes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiring<'a> {
-    /// A key of the group.
+    /// Any key within the range to examine. It routes the query.
     #[serde(borrow)]
     pub key: Slice<'a>,
-    /// Where the answer before said to go on; empty: at the beginning.
+    /// The cursor from the previous answer, or empty to start at the beginning.
     pub from: Slice<'a>,
 }
 
 impl<'a> Expiring<'a> {
-    /// The bytes to send.
+    /// Encodes the query as the payload of a read request.
     pub fn encode(&self) -> Bytes {
         postcard::to_extend(self, vec![FORMAT])
             .expect("these types always encode")
             .into()
     }
 
-    /// Reads what was sent.
+    /// Decodes the payload of a read request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is not exactly one `Expiring` query.
     pub fn decode(payload: &'a [u8]) -> Result<Expiring<'a>, Undecodable> {
         let body = payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)?;
         match postcard::take_from_bytes(body) {
@@ -54,7 +64,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 return ControlFlow::Break(());
             }
             looked_at += 1;
-            // Some are left of keys that a split gave to another group.
+            // Skip stale index rows of keys that a split moved to another range.
             let here = read_deadline_row(row).filter(|(_, key)| self.span.contains(key));
             if let Some((deadline, _)) = here.filter(|(deadline, _)| *deadline > self.stamp) {
                 keys += 1;

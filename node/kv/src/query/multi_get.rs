@@ -1,8 +1,10 @@
-//! Reads of many keys in several steps. Each step looks at as many keys as the range can read without keeping others waiting. The
-//! caller goes on with the rest, at whatever range holds it by then.
+//! The query that reads many keys in several bounded requests.
 //!
-//! A `MultiGet` has a format byte of its own. Nodes that do not know it answer `Undecodable`, and it can be no step of a transaction:
-//! what an entry of the log does is the same on all replicas.
+//! Each request reads only as many keys as the range can serve without delaying other requests. The caller
+//! then sends the remaining keys to whichever range holds them at that time.
+//!
+//! A `MultiGet` has its own format byte, and older nodes answer it with `Undecodable`. It cannot be a step of
+//! a transaction, because a log entry must have the same effect on all replicas.
 
 use crate::answer;
 use crate::encoding::{Slice, Undecodable};
@@ -12,23 +14,25 @@ use crate::query::{AdvanceClock, Reader};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// First byte of a `MultiGet`.
+/// The first byte of an encoded `MultiGet`.
 const FORMAT: u8 = 2;
 
-/// Answers `Values`: the rows of the first of these keys, or their versions, eight bytes, little-endian. That is one key at
-/// least; it ends after [`LOOK_BYTES_MAX`] or [`LOOKED_KEYS_MAX`], and before the first key that is another range's. What it answers
-/// is of one moment.
+/// A query that reads a prefix of a list of keys, all at the same point in time.
+///
+/// Answers `Values` with each key's row, or its version as eight little-endian bytes. The answer covers at
+/// least one key. It stops at [`LOOK_BYTES_MAX`] or [`LOOKED_KEYS_MAX`], and before the first key that
+/// belongs to another range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultiGet<'a> {
-    /// The keys; none is named twice.
+    /// The keys to read, without duplicates.
     #[serde(borrow)]
     pub keys: Vec<Slice<'a>>,
-    /// Whole rows; otherwise versions, and no value is read.
+    /// Whether to return whole rows. If `false`, only versions are returned, and no value is read.
     pub values: bool,
 }
 
 impl<'a> MultiGet<'a> {
-    /// The bytes to send.
+    /// Encodes the query as the payload of a read request.
     pub fn encode(&self) -> Bytes {
         let size: usize = self.keys.iter().map(|key| key.0.len() + 2).sum();
         let mut bytes = Vec::with_capacity(8 + size);
@@ -38,7 +42,11 @@ impl<'a> MultiGet<'a> {
             .into()
     }
 
-    /// Reads what was sent.
+    /// Decodes the payload of a read request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the payload is not exactly one `MultiGet`.
     pub fn decode(payload: &'a [u8]) -> Result<MultiGet<'a>, Undecodable> {
         let body = payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)?;
         match postcard::take_from_bytes(body) {
@@ -67,7 +75,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
     }
 }
 
-/// How an answer names a version.
+/// Encodes the version of `record` for an answer, as eight little-endian bytes.
 pub(crate) fn version(record: &crate::record::Record) -> Bytes {
     Bytes::copy_from_slice(&record.version.to_le_bytes())
 }

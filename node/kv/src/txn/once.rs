@@ -1,14 +1,17 @@
-//! Commands that take effect once, however often they arrive. The answer of the first one is kept, and whoever repeats the
-//! command gets it again; so a client whose answer was lost can find out what became of its write.
+//! Commands that take effect only once, however often they are retried.
 //!
-//! An answer is stored under the key by which its command was routed, in a row of its own: a split moves it with the key, and a
-//! repetition is routed to it. It is kept until the group clock passes the time that the command names. The client chooses that
-//! time once, by a node's clock, for all repetitions. From then on the command is refused, so that what was forgotten cannot take
-//! effect a second time.
+//! The answer to the first attempt is stored, and every retry returns it. A client that lost a response can
+//! therefore learn the outcome of its write.
 //!
-//! **Forgetting.** There is no index of answers by time: that would be a second row for each write. Instead, one command in
-//! [`SWEEP_EVERY`] looks at the next [`SWEPT_MAX`] answers, around and around, and removes those that expired. When all of them
-//! have expired, so that no command may come for long, each stamp removes some.
+//! An answer has its own row, which is named after the command's routing key. A split therefore moves the
+//! answer with the key, and a retry is routed to it. The answer is stored until the group clock reaches the
+//! expiry time in the command's mark. The client chooses that time once for all attempts, based on a node's
+//! clock. After that time the command is rejected, so it cannot take effect again once its answer is deleted.
+//!
+//! **Deleting answers.** There is no index of answers by time, because it would cost a second row for each
+//! write. Instead, one command in [`SWEEP_EVERY`] examines the next [`SWEPT_MAX`] answers, wrapping around at
+//! the end, and deletes the expired ones. Once all answers have expired, no further such command may arrive
+//! for a long time, so every timestamp then deletes some.
 
 use crate::answer::{self, Failure};
 use crate::command::Command;
@@ -21,12 +24,12 @@ use crate::operands::Mark;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::{Bound, ControlFlow};
 
-/// In front of an answer stands when it expires.
+/// The size of the expiry time that precedes a stored answer.
 const EXPIRES_BYTES: usize = 8;
-/// Where sweeping goes on, among the rows that a group keeps for itself.
+/// The key of the internal row that records where the next sweep starts.
 pub(crate) const SWEPT: &[u8] = &[0x00, 0x03];
 
-/// An answer as it is kept: when it may be forgotten, and its bytes.
+/// Encodes an answer for storage: its expiry time, followed by its bytes.
 fn keep(expires: u64, answer: &[u8]) -> Bytes {
     let mut kept = BytesMut::with_capacity(EXPIRES_BYTES + answer.len());
     kept.put_u64(expires);
@@ -40,7 +43,8 @@ fn expires(kept: &[u8]) -> u64 {
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Runs a command, unless it ran before: then its answer is that one.
+    /// Runs `command` and stores its answer. If a command with the same `mark` has already run, returns the
+    /// stored answer instead.
     pub(crate) fn once(&mut self, mark: &Mark, command: Slice<'_>) -> Result<Bytes, Failure> {
         let command = Command::decode_once(command).map_err(|Undecodable| Failure::Undecodable)?;
         let key = command.routing_key().ok_or(Failure::Undecodable)?;
@@ -64,7 +68,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(answer)
     }
 
-    /// Looks at some more answers. In the end it begins again.
+    /// Sweeps the next stored answers and saves the position. After the last answer, the next sweep starts
+    /// over.
     fn sweep(&mut self) {
         let from = self.state.get(SWEPT);
         let next = self.sweep_from(from.as_deref().unwrap_or(&[ANSWER]));
@@ -75,7 +80,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Where to go on; None: those were the last ones.
+    /// Deletes the expired answers among the `SWEPT_MAX` rows that start at `from`. Returns the row at which
+    /// to continue, or `None` if none is left.
     fn sweep_from(&mut self, from: &[u8]) -> Option<Bytes> {
         let clock = self.counters.clock;
         let (mut looked, mut expired, mut next) = (0, Vec::new(), None);
@@ -96,7 +102,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         next
     }
 
-    /// Once all answers have expired, removes some with every stamp.
+    /// Deletes some stored answers if all of them have expired. This runs for every applied timestamp.
     pub(crate) fn forget_answers(&mut self) {
         let until = self.counters.answers_until;
         if until > 0 && until <= self.counters.clock && self.sweep_from(&[ANSWER]).is_none() {

@@ -1,6 +1,7 @@
-//! Several commands and queries as one entry: what the steps of a transaction are, and how they run. Steps stay encoded
-//! inside the command, so that decoding a command never recurses; a transaction is no step, and neither is a command that takes
-//! effect once.
+//! Transactions, which run several commands and queries atomically in one log entry.
+//!
+//! The steps stay encoded inside the command, so decoding a command never recurses. A step cannot be another
+//! transaction or a `Command::Once`.
 
 use crate::answer::{self, Failure};
 use crate::command::Decoded;
@@ -13,13 +14,15 @@ use crate::operands::{Step, Watched};
 use crate::query::{self};
 use bytes::Bytes;
 
-/// Bytes before each step's answer.
+/// The size of the length prefix before each step's answer.
 const FRAME_BYTES: usize = 4;
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Runs all steps, or none if a watched key has changed. A step that fails stops no other; what cannot be decoded stops
-    /// all before the first. Where the answers are long together, some are replaced although their steps took effect: `exec`
-    /// does not do that.
+    /// Runs all steps, or none if a watched key has changed.
+    ///
+    /// A failed step does not stop the others, but an undecodable step rejects the transaction before any
+    /// step runs. If the answers together are too large, the later ones are replaced with `AnswerTooLong`
+    /// although their steps took effect. `exec` avoids this.
     pub(crate) fn transaction(
         &mut self,
         watched: &[Watched<'_>],
@@ -45,8 +48,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(answer::many(&answers))
     }
 
-    /// The same, but no step takes effect unless all answers can be given, which together have up to `bytes_max` bytes, and the rows
-    /// that they concern are not too long.
+    /// Runs a transaction that takes effect only if its answers fit in `bytes_max` bytes, and the rows that
+    /// it reads and writes fit in `EXEC_ROWS_BYTES_MAX`. No step runs if a watched key has changed.
     pub(crate) fn exec(
         &mut self,
         watched: &[Watched<'_>],
@@ -58,7 +61,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if self.has_changed(watched) {
             return Ok(answer::nil());
         }
-        // Every entry removes some keys whose time is over. Many steps may write more of them.
+        // An entry purges only a bounded number of expired keys, but a long transaction can write more
+        // expiring keys than that, so purge in proportion to its length.
         (0..steps.len() / PURGE_KEYS_MAX).for_each(|_| self.purge());
         let bytes_max =
             usize::try_from(bytes_max).map_or(GET_MANY_BYTES_MAX, |most| most.min(GET_MANY_BYTES_MAX));

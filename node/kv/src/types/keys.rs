@@ -17,65 +17,70 @@ use std::slice;
 commands! {
     /// A write that works on keys of any type.
     pub enum KeyCommand<'a> {
-        /// Removes keys. Answers `Integer`: how many there were.
+        /// Deletes keys. Answers `Integer` with the number of keys that existed.
         Delete {
-            /// The keys.
+            /// The keys to delete.
             keys: Vec<Slice<'a>>,
         } = 2,
-        /// Sets or removes a key's deadline. Answers `Integer`: 1 if it was changed.
+        /// Sets or removes a key's deadline. Answers `Integer`: 1 if the deadline was changed, and 0
+        /// otherwise.
         Expire {
-            /// The key.
+            /// The key whose deadline changes.
             key: Slice<'a>,
-            /// The new deadline.
+            /// The key's new expiry.
             lifetime: Lifetime,
-            /// When to change it.
+            /// The condition under which the deadline changes.
             condition: ExpireCondition,
         } = 10,
-        /// Removes up to `limits::FLUSH_KEYS_MAX` keys. Answers `Integer`: how many are left; repeat until 0.
+        /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of the range. Answers `Integer` with the number of
+        /// remaining keys. The caller repeats the command until that number is 0.
         Flush = 13,
-        /// Moves a value with its deadline. Answers `Integer`: 1, or 0 if `absent` held it back; `Nil`: there is no such key.
+        /// Renames a key, keeping its value and deadline. Answers `Integer`: 1 on success, or 0 if `absent`
+        /// is set and the destination exists. Answers `Nil` if the source does not exist.
         Rename {
-            /// From here.
+            /// The source key.
             key: Slice<'a>,
-            /// To here; what was there is gone.
+            /// The destination key. Any existing value is overwritten.
             to: Slice<'a>,
-            /// Only if there is nothing.
+            /// Whether to rename only if the destination does not exist.
             absent: bool,
         } = 15,
-        /// Removes up to `limits::FLUSH_KEYS_MAX` keys of a span. Answers `Integer`: 0 if none is left there; repeat until then.
+        /// Deletes up to `limits::FLUSH_KEYS_MAX` keys of a span. Answers `Integer`: 1 if more keys may
+        /// remain, and 0 otherwise. The caller repeats the command until it answers 0.
         FlushSpan {
-            /// First key, included.
+            /// The inclusive lower bound of the span.
             start: Slice<'a>,
-            /// First key after it; None: to the end of the key space.
+            /// The exclusive upper bound of the span, or `None` for the end of the key space.
             end: Option<Slice<'a>>,
         } = 16,
-        /// Gives a key the value and the deadline of another one. Answers `Integer`: 1, or 0 if there was nothing to copy, or
-        /// something where it goes.
+        /// Copies a key's value and deadline to another key. Answers `Integer`: 1 on success, or 0 if the
+        /// source does not exist, or the destination exists and may not be replaced.
         Copy {
-            /// From here.
+            /// The source key.
             key: Slice<'a>,
-            /// To here.
+            /// The destination key.
             to: Slice<'a>,
-            /// Whatever is there.
+            /// Whether to overwrite the destination if it exists.
             replace: bool,
         } = 19,
     }
 }
 
-/// When `Expire` changes a deadline. No flag: in any case.
+/// The conditions under which `Expire` changes a deadline. If no flag is set, the change is unconditional.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "four flags of the protocol, each free of the others"
 )]
 pub struct ExpireCondition {
-    /// Only if there is none (NX).
+    /// Requires that the key has no deadline (NX).
     pub none: bool,
-    /// Only if there is one (XX).
+    /// Requires that the key has a deadline (XX).
     pub some: bool,
-    /// Only if the new one is later (GT); none is later than any.
+    /// Requires that the new deadline is later than the current one (GT). No deadline counts as later than
+    /// any other.
     pub later: bool,
-    /// Only if the new one is earlier (LT).
+    /// Requires that the new deadline is earlier than the current one (LT).
     pub earlier: bool,
 }
 
@@ -177,7 +182,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         answer::integer(1)
     }
 
-    /// Removes some keys; how many are left, or 1 if that is not known.
+    /// Deletes up to `FLUSH_KEYS_MAX` keys of the range. Answers with the number of remaining keys, or with
+    /// at least 1 if a recount leaves that number unknown.
     fn flush_some(&mut self) -> Bytes {
         let (start, end) = (user_row(self.span.start), self.span.end.map(user_row));
         let end = end
@@ -199,7 +205,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         answer::integer(i64::from(self.flush(Bound::Included(&start), end)))
     }
 
-    /// Removes up to `FLUSH_KEYS_MAX` keys; true: there may be more.
+    /// Deletes up to `FLUSH_KEYS_MAX` keys between the bounds. Returns `true` if more may remain.
     fn flush(&mut self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
         let mut rows = Vec::new();
         self.state.scan_heads(start, end, &mut |row, head, length| {
@@ -219,7 +225,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 }
 
-/// Whether `Expire` may replace a deadline. No deadline counts as later than any.
+/// Returns `true` if `condition` allows replacing the deadline `old` with `new`. No deadline counts as later
+/// than any other.
 fn permits(condition: ExpireCondition, old: Option<u64>, new: Option<u64>) -> bool {
     let new = new.unwrap_or(u64::MAX);
     !(condition.none && old.is_some()

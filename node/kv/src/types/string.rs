@@ -22,131 +22,137 @@ commands! {
     pub enum StringCommand<'a> {
         /// Writes a value and removes any deadline. Answers `Done`.
         Put {
-            /// The key.
+            /// The key to write.
             key: Slice<'a>,
-            /// Its new value.
+            /// The key's new value.
             value: Slice<'a>,
         } = 0,
-        /// Writes under a condition, with a lifetime. Answers `Done`, or `Nil` if the condition failed;
-        /// with `get` the old value or `Nil` in either case.
+        /// Writes a value with an expiry if a condition holds. Answers `Done`, or `Nil` if the condition does
+        /// not hold. With `get`, answers with the old value or `Nil`, whether the condition holds or not.
         Set {
-            /// The key.
+            /// The key to write.
             key: Slice<'a>,
-            /// Its new value.
+            /// The key's new value.
             value: Slice<'a>,
-            /// When to write.
+            /// The condition under which the value is written.
             condition: Condition,
-            /// How long the value lives.
+            /// The expiry of the new value.
             lifetime: Lifetime,
-            /// Answer with the old value.
+            /// Whether to answer with the old value.
             get: bool,
         } = 1,
-        /// Removes a key and answers with its value (`Value` or `Nil`).
+        /// Deletes a key, and answers with its value (`Value` or `Nil`).
         Take {
-            /// The key.
+            /// The key to read and delete.
             key: Slice<'a>,
         } = 3,
-        /// Changes a key's lifetime and answers with its value (`Value` or `Nil`).
+        /// Changes a key's expiry, and answers with its value (`Value` or `Nil`).
         Touch {
-            /// The key.
+            /// The key to read and update.
             key: Slice<'a>,
-            /// `Forever` removes the deadline.
+            /// The key's new expiry. `Forever` removes the deadline.
             lifetime: Lifetime,
         } = 4,
-        /// Writes pairs at once and removes their deadlines. Answers `Integer`: 1, or 0 if `absent` held it back.
+        /// Writes several keys atomically and removes their deadlines. Answers `Integer`: 1 on success, or 0
+        /// if `absent` is set and one of the keys exists.
         PutMany {
-            /// Keys and values; a later pair wins.
+            /// The keys with their new values. If a key appears twice, the later value wins.
             pairs: Vec<(Slice<'a>, Slice<'a>)>,
-            /// Write only if none of the keys exists.
+            /// Whether to write only if none of the keys exists.
             absent: bool,
         } = 5,
-        /// Adds to an integer value (absent: 0). Answers `Integer`: the sum.
+        /// Increments an integer value. A missing key counts as 0. Answers `Integer` with the sum.
         Add {
-            /// The key.
+            /// The key to increment.
             key: Slice<'a>,
-            /// What to add.
+            /// The increment, which may be negative.
             delta: i64,
         } = 6,
-        /// Adds to a value with a fraction (absent: 0). Answers `Value`: the sum's text.
+        /// Increments a floating-point value. A missing key counts as 0. Answers `Value` with the sum as
+        /// text.
         AddFloat {
-            /// The key.
+            /// The key to increment.
             key: Slice<'a>,
-            /// What to add, as decimal text.
+            /// The increment as decimal text.
             delta: Slice<'a>,
         } = 7,
-        /// Appends to a value. Answers `Integer`: the new length.
+        /// Appends bytes to a value. Answers `Integer` with the new length.
         Append {
-            /// The key.
+            /// The key to append to.
             key: Slice<'a>,
-            /// What to append.
+            /// The bytes to append.
             value: Slice<'a>,
-            /// The result must not be longer than this.
+            /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
         } = 8,
-        /// Overwrites part of a value, padding with zero bytes. Answers `Integer`: the new length.
+        /// Overwrites part of a value, padding with zero bytes. Answers `Integer` with the new length.
         SetRange {
-            /// The key.
+            /// The key to modify.
             key: Slice<'a>,
-            /// Where to begin (bytes).
+            /// The byte offset at which to start writing.
             offset: u64,
-            /// What to write there; empty changes nothing.
+            /// The bytes to write. If they are empty, the command changes nothing.
             value: Slice<'a>,
-            /// The result must not be longer than this.
+            /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
         } = 9,
-        /// Writes or deletes one key if it is as expected. Answers `Integer`: the new version; or `Mismatch`.
+        /// Writes or deletes a key if it is in the expected state. Answers `Integer` with the new version, or
+        /// `Mismatch`.
         CompareAndSet {
-            /// The key.
+            /// The key to write or delete.
             key: Slice<'a>,
-            /// What must hold.
+            /// The state that the key must be in.
             expect: Expect<'a>,
-            /// The new value; None deletes.
+            /// The new value, or `None` to delete the key.
             value: Option<Slice<'a>>,
-            /// How long the value lives.
+            /// The expiry of the new value.
             lifetime: Lifetime,
         } = 11,
-        /// Puts and deletes at once. Answers `Done`.
+        /// Writes and deletes several keys atomically. Answers `Done`. An empty batch advances background
+        /// work: the recount after a split or a merge, or a clock repair.
         Batch {
-            /// In this order.
+            /// The writes and deletes, which are applied in order.
             operations: Vec<Operation<'a>>,
         } = 12,
-        /// Sets or clears a bit of a value, padding with zeros. Answers `Integer`: what it was.
+        /// Sets or clears one bit of a value, padding with zero bytes. Answers `Integer` with the bit's old
+        /// value.
         SetBit {
-            /// The key.
+            /// The key to modify.
             key: Slice<'a>,
-            /// The first bit is the highest one of the first byte.
+            /// The position of the bit. Bit 0 is the most significant bit of the first byte.
             offset: u64,
-            /// What it shall be.
+            /// The bit's new value.
             bit: bool,
-            /// The result must not be longer than this.
+            /// The maximum length of the resulting value in bytes.
             bytes_max: u64,
         } = 20,
-        /// Combines values bit by bit, the shorter ones followed by zeros, and writes the result; an empty one removes the key. Answers
-        /// `Integer`: its length.
+        /// Combines values bit by bit and stores the result (BITOP). Shorter values are padded with zero
+        /// bytes, and an empty result deletes the destination. Answers `Integer` with the length of the
+        /// result.
         Combine {
-            /// How.
+            /// The bitwise operation to perform.
             operation: BitOperation,
-            /// Where the result goes.
+            /// The destination key.
             to: Slice<'a>,
-            /// Whose values.
+            /// The source keys.
             keys: Vec<Slice<'a>>,
         } = 21,
     }
 }
 
-/// When `Set` writes.
+/// The condition under which `Set` writes its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// In any case.
+    /// The value is written unconditionally.
     #[default]
     Always,
-    /// Only a key that does not exist (NX).
+    /// The value is written only if the key does not exist (NX).
     Absent,
-    /// Only a key that exists (XX).
+    /// The value is written only if the key exists (XX).
     Present,
 }
 
-/// What `CompareAndSet` demands.
+/// The state that `CompareAndSet` requires a key to be in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect<'a> {
     /// The key does not exist.

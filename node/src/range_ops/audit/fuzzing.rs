@@ -1,9 +1,10 @@
-//! The decoders of audits as functions of bytes, for fuzzers and the tests that replay what they found.
+//! The fuzz target for the decoders of audits. Tests also use it to replay the inputs that fuzzers found.
 
 use super::{Answer, Step};
 use crate::kv::Slice;
 
-/// A command of an audit, or its answer.
+/// Decodes `data` as an audit step or its answer, and returns `true` if it is valid. Checks that a step
+/// survives a round trip.
 pub fn audit(data: &[u8]) -> bool {
     if let Some(step) = Step::decode(data) {
         assert_eq!(
@@ -16,7 +17,7 @@ pub fn audit(data: &[u8]) -> bool {
     Answer::decode(data).is_some()
 }
 
-/// Both commands and all answers that do not look like one.
+/// Returns seed inputs with both audit steps and each kind of answer.
 pub fn audit_seeds() -> Vec<Vec<u8>> {
     let (audit, from, bytes) = (300, Slice(b"\x10key"), 65_536);
     let next = Some(b"\x10next".to_vec());

@@ -1,10 +1,10 @@
-//! Who is right, and what is one state.
+//! Tests the verdicts of audits, and which states have the same checksum.
 
 use super::*;
 
 const MEMBERS: [ReplicaId; 3] = [ReplicaId(1), ReplicaId(2), ReplicaId(3)];
 
-/// A replica with these rows, summed up in pieces of so many bytes: the audit, and its checksum.
+/// Checksums `rows` in pieces of `bytes` bytes. Returns the audit and the final checksum.
 fn summed(rows: &[(&str, &str)], bytes: u32) -> (Audit, u128) {
     let mut audit = Audit::begin(9, b"descriptor");
     let mut from = Bytes::new();

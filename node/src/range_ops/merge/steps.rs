@@ -1,5 +1,7 @@
-//! What each entry of a merge does to a range and to the rows that its group keeps for itself. Pure: a replica does it to its state
-//! (`apply/merges.rs`), and `flotilla debug recover` to a copy, to know what a log will come to.
+//! The effect of each merge entry on a range's descriptor and on its group's rows.
+//!
+//! This module does no I/O. A replica runs it on its state (`apply/merges.rs`), and `flotilla debug recover`
+//! runs it on a copy to predict the result of a log.
 
 use super::{Answer, Merge, Refused};
 use crate::kv::split::{Totals, absorb};
@@ -11,63 +13,64 @@ use multiraft::Stamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Among the rows that a group keeps for itself: the right range is frozen; the left one takes rows; what it decided about others.
+/// The key of the internal row that marks the right range as frozen. The left range records an incoming
+/// transfer under `TAKING`, and the outcome for each neighbour under the prefix `DECIDED`.
 pub(crate) const FROZEN: &[u8] = &[0x00, 0x04];
 const TAKING: &[u8] = &[0x00, 0x05];
 pub(crate) const DECIDED: &[u8] = &[0x00, 0x06];
-/// The first row behind all of those.
+/// The exclusive upper bound of the internal rows that merges use.
 pub(crate) const BEHIND: &[u8] = &[0x00, 0x07];
 
-/// Returns `true` while the range is taking the rows of its right neighbour.
+/// Returns `true` while the range is receiving the rows of its right neighbour.
 pub(crate) fn is_taking<S: State + ?Sized>(rows: &S) -> bool {
     rows.get(TAKING).is_some()
 }
 
-/// The range serves no key: its neighbour is to have them.
+/// The state of a range that serves no keys because it is being merged into its left neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frozen {
-    /// By the entry with this index.
+    /// The log index of the `Freeze` entry.
     pub(crate) at: u64,
     pub(crate) into: u64,
 }
 
 impl Frozen {
-    /// Whether the group is frozen, as its state says.
+    /// Loads the frozen state from a group's rows. Returns `None` if the range is not frozen.
     pub(crate) fn load(rows: &impl State) -> Option<Frozen> {
         load(rows, FROZEN)
     }
 }
 
-/// Rows of a neighbour that come.
+/// The progress of the transfer of the right neighbour's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Taking {
     right: Described,
     frozen: u64,
     attempt: u64,
     totals: Totals,
-    /// The next part.
+    /// The sequence number of the next expected `Rows` entry.
     next: u64,
 }
 
-/// What became of a neighbour that was frozen.
+/// The left range's decision about a frozen neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Decided {
     Absorbed,
-    /// By this freeze or an earlier one, never.
+    /// The neighbour will never be absorbed under the freeze at this log index, or under an earlier one.
     Declined(u64),
 }
 
-/// What an entry means for the rows of this neighbour.
+/// The effect of a merge entry on the copied rows of the right neighbour.
 pub(crate) enum Neighbour {
-    /// They come, from the first one on.
+    /// The transfer of the neighbour's rows starts, or restarts from the first row.
     Comes(Described),
-    /// Those that came are not wanted.
+    /// The merge was aborted, so the rows received so far must be discarded.
     Declined(Described),
-    /// They are the range's own.
+    /// The merge committed, so the received rows now belong to this range.
     Absorbed(Described),
 }
 
-/// A range while one entry of a merge is applied.
+/// The rows and the descriptor of a range to which one merge entry is being applied.
 pub(crate) struct Merging<'a, S> {
     pub(crate) rows: &'a mut S,
     pub(crate) range: &'a mut RangeDescriptor,
@@ -76,7 +79,7 @@ pub(crate) struct Merging<'a, S> {
 type Outcome = Result<(Answer, Option<Neighbour>), Refused>;
 
 impl<S: State> Merging<'_, S> {
-    /// Applies the entry with this index and stamp.
+    /// Applies the merge entry that has the log index `at` and the timestamp `stamp`.
     pub(crate) fn apply(mut self, at: u64, stamp: Stamp, payload: &[u8]) -> Outcome {
         match Merge::decode(payload)? {
             Merge::Freeze { generation, into } => self.freeze(at, generation, into),
@@ -138,7 +141,8 @@ impl<S: State> Merging<'_, S> {
             if known.at != frozen {
                 return Err(Refused::NotFrozen);
             }
-            // Its members may have changed meanwhile, and a generation is one descriptor.
+            // The membership may have changed during the freeze, and each generation must identify exactly
+            // one descriptor.
             self.range.generation += 1;
             self.rows.delete(FROZEN);
         }
@@ -216,7 +220,7 @@ impl<S: State> Merging<'_, S> {
         load(self.rows, TAKING)
     }
 
-    /// The rows that come, if this is the next part of them.
+    /// Returns the transfer in progress if it belongs to `attempt` and expects the part `number` next.
     fn current(&self, attempt: u64, number: u64) -> Result<Taking, Refused> {
         let is_next = |taking: &Taking| taking.attempt == attempt && taking.next == number;
         self.taking().filter(is_next).ok_or(Refused::Superseded)
@@ -228,7 +232,7 @@ pub(crate) fn incoming(rows: &impl State) -> Option<(u64, u64)> {
     load::<Taking>(rows, TAKING).map(|taking| (taking.right.group.0, taking.frozen))
 }
 
-/// Returns the id of the absorbed neighbour if this row records a completed merge.
+/// Returns the group ID of the absorbed neighbour if this row records a completed merge.
 pub(crate) fn absorbed(key: &[u8], row: &[u8]) -> Option<u64> {
     let id = key.strip_prefix(DECIDED)?.try_into().ok()?;
     (postcard::from_bytes(row) == Ok(Decided::Absorbed)).then(|| u64::from_be_bytes(id))

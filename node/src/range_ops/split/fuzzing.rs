@@ -1,4 +1,4 @@
-//! The decoders of splits as functions of bytes, for fuzzers and the tests that replay what they found.
+//! The fuzz target for the decoders of splits. Tests also use it to replay the inputs that fuzzers found.
 
 use super::{Answer, Part, Refused, Split};
 use crate::kv::Slice;
@@ -8,7 +8,8 @@ use bytes::Bytes;
 use multiraft::{GroupId, NodeId, ReplicaId};
 use std::collections::BTreeMap;
 
-/// A command that splits, tried on a range, or its answer.
+/// Decodes `data` as a split or its answer, and returns `true` if it is valid. Checks that a split survives a
+/// round trip, and that its parts cover the original range exactly.
 pub fn split(data: &[u8]) -> bool {
     if let Ok(split) = Split::decode(data) {
         let again = split.encode();
@@ -40,7 +41,7 @@ fn range() -> RangeDescriptor {
     }
 }
 
-/// Two commands and both answers.
+/// Returns seed inputs with two split commands and both kinds of answer.
 pub fn split_seeds() -> Vec<Vec<u8>> {
     let part = |start: &'static [u8], group| Part {
         start: Slice(start),

@@ -1,61 +1,66 @@
-//! Where a range would have to be split so that its load falls into halves, judged by requests that were drawn at random, as in
-//! TiKV and CockroachDB. Pure. What is hot, and what is done about it, is decided elsewhere.
+//! Finds the split key that divides a range's load in half, from a random sample of its requests, as TiKV and
+//! CockroachDB do.
 //!
-//! Among the earlier requests, and among the later ones, some must lie on each side of the key. Otherwise, where keys are written
-//! in ascending order, one half would have all the load a second later, and the range would be split again and again.
+//! This module does no I/O. `ranges/split_auto.rs` decides which ranges are hot, and whether to split them.
+//!
+//! Both the earlier and the later samples must include requests on each side of the key. Without this rule, a
+//! workload that writes keys in ascending order would put all load on one half a second later, and the range
+//! would be split again and again.
 
 use super::border;
 use crate::kv::{Span, Touch};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Fewer requests tell nothing.
+/// The minimum number of samples that is needed to choose a split key.
 const FEWEST: usize = 64;
-/// More hardly tell more.
+/// The number of samples beyond which more would hardly improve the choice of a split key.
 pub const ENOUGH: usize = 200;
-/// Of the requests, one in so many must lie on each side, or the split would not be worth a range.
+/// At least one sample in `SIDE` must lie on each side of the split key, or the split is not worth a new
+/// range.
 const SIDE: usize = 4;
-/// The same for the earlier and the later ones alone.
+/// At least one sample in `SIDE_AT_A_TIME` must lie on each side of the split key, in both the earlier and
+/// the later half of the samples.
 const SIDE_AT_A_TIME: usize = 10;
 
-/// Why no key divides the load of a range.
+/// The reason why no split key divides the load of a range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Indivisible {
-    /// It is hardly used.
-    #[error("{0} requests were seen, and {FEWEST} are needed to tell where its load lies")]
+    /// The range received too few requests. Holds the number of samples.
+    #[error("too few requests were sampled to locate its load: {0}, but {FEWEST} are needed")]
     Few(usize),
-    /// Most of them are for one key.
+    /// Most requests are for a single key.
     #[error("{share} % of its requests are for the key \"{}\"", .key.escape_ascii())]
     Key {
-        /// Which.
+        /// The hot key.
         key: Bytes,
-        /// How many, in percent.
+        /// The percentage of the requests that are for that key.
         share: usize,
     },
-    /// Most of them are for keys of one tag.
+    /// Most requests are for keys that share one tag.
     #[error("{share} % of its requests are for the tag \"{}\", whose keys stay together", .tag.escape_ascii())]
     Tag {
-        /// Which.
+        /// The hot tag.
         tag: Bytes,
-        /// How many, in percent.
+        /// The percentage of the requests that are for that tag.
         share: usize,
     },
-    /// They go on over several keys, and would go on over both halves.
-    #[error("{0} % of its requests read over the key that would divide it best")]
+    /// Most requests are scans that would span both halves. Holds their percentage.
+    #[error("{0} % of its requests are scans that cross the best split key")]
     Across(usize),
-    /// They move on to other keys: soon all would be on one side.
-    #[error("its requests move on through its keys, and would soon be for one half alone")]
+    /// The load moves through the key space, so it would soon all be on one side of the split key.
+    #[error("its load moves through the key space, and would soon fall on only one half")]
     Moving,
-    /// None of these, and still no key has enough of them on each side.
+    /// No key has enough requests on each side, and none of the other reasons applies.
     #[error("no key has a quarter of its requests on each side")]
     Uneven,
 }
 
 impl Indivisible {
-    /// The label of each, for metrics.
+    /// The metric label of each variant, in the order of `place`.
     pub const NAMES: [&'static str; 6] = ["few_requests", "one_key", "one_tag", "scans", "moving", "uneven"];
 
-    /// Its place among the labels.
+    /// Returns the index of this variant's label in `NAMES`.
     pub fn place(&self) -> usize {
         match self {
             Indivisible::Few(_) => 0,
@@ -68,7 +73,7 @@ impl Indivisible {
     }
 }
 
-/// How requests lie around a key.
+/// The number of sampled requests to the left of, to the right of, and across a candidate split key.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sides {
     left: usize,
@@ -99,7 +104,7 @@ impl Sides {
     }
 }
 
-/// The key at which the load of a range falls into halves, or why there is none.
+/// Returns the split key that best divides the sampled requests in half, or the reason why no key does.
 pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, Indivisible> {
     let touches: Vec<&Touch> = drawn.iter().filter(|touch| span.contains(&touch.first)).collect();
     let total = touches.len();
@@ -122,7 +127,8 @@ pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, Indivisible> {
     }
 }
 
-/// Whether there were requests on both sides all the time. Where keys are written in their order, there were not.
+/// Returns `true` if both the earlier and the later samples lie on both sides of `key`. This fails if keys
+/// are written in ascending order.
 fn stays(key: &[u8], mut touches: Vec<&Touch>) -> bool {
     touches.sort_by_key(|touch| touch.number);
     let (early, late) = touches.split_at(touches.len() / 2);
@@ -160,7 +166,7 @@ mod tests {
         }
     }
 
-    /// In an order that says nothing.
+    /// Assigns the samples a scrambled order, so that the load does not appear to move.
     fn mixed(mut touches: Vec<Touch>) -> Vec<Touch> {
         for (at, touch) in (0..).zip(&mut touches) {
             touch.number = at * 89 % 251;

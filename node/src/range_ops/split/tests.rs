@@ -1,4 +1,4 @@
-//! What a split makes of a range, and what it refuses.
+//! Tests the ranges that a split produces, and the splits that are rejected.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn range() -> RangeDescriptor {
     }
 }
 
-/// The last one only learns.
+/// Returns the test range's membership, in which the last replica is a learner.
 fn membership() -> Membership {
     let mut membership = range().membership();
     membership.voters.remove(&ReplicaId(9));

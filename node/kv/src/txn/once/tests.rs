@@ -1,4 +1,4 @@
-//! What is repeated takes effect once, and what is remembered of it is forgotten in time.
+//! Tests that a retried command takes effect only once, and that its stored answer is eventually deleted.
 
 use super::*;
 use crate::keyspace::split::rows_of;

@@ -1,4 +1,4 @@
-//! EXEC takes effect whole and with all its answers, or not at all.
+//! Tests that `Exec` either takes effect completely and returns all answers, or has no effect.
 
 use super::*;
 use crate::{Answer, Command, Condition, KeyCommand, Lifetime, Mark, Query, Scan, Slice, StringCommand};
@@ -189,7 +189,7 @@ fn drawn() -> impl Strategy<Value = Drawn> {
 }
 
 proptest! {
-    /// What fits has the effects and answers that the older command has.
+    /// An `Exec` within the limits has the same effects and answers as the older `Transaction` command.
     #[test]
     fn what_fits_is_done_as_always(transactions in prop::collection::vec(prop::collection::vec(drawn(), 0..6), 1..6)) {
         let (mut one, mut other) = (Rows::new(), Rows::new());

@@ -8,16 +8,16 @@ use crate::limits::COMBINE_BYTES_MAX;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What `Combine` does.
+/// The bitwise operation that `Combine` performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BitOperation {
-    /// Ones where all have ones.
+    /// Sets each bit that is set in all values.
     And,
-    /// Ones where any has one.
+    /// Sets each bit that is set in at least one value.
     Or,
-    /// Ones where an odd number has ones.
+    /// Sets each bit that is set in an odd number of values.
     Xor,
-    /// The reverse of one value.
+    /// Inverts every bit of a single value.
     Not,
 }
 
@@ -75,12 +75,12 @@ impl<S: State + ?Sized> Applier<'_, S> {
 }
 
 impl BitOperation {
-    /// The shorter one goes on with zeros.
+    /// Combines two values bit by bit. The shorter value is padded with zero bytes.
     fn combine(self, mut first: Vec<u8>, second: &[u8]) -> Vec<u8> {
         first.resize(first.len().max(second.len()), 0);
         let (both, longer) = first.split_at_mut(second.len());
         let pairs = both.iter_mut().zip(second);
-        // One loop for each: the compiler takes many bytes at a time.
+        // Each operation has its own loop so that the compiler can vectorize it.
         match self {
             BitOperation::And => {
                 pairs.for_each(|(byte, other)| *byte &= other);

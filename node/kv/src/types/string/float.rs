@@ -1,20 +1,23 @@
-//! Sums of decimal numbers as Redis computes them: 64 bits of mantissa (x87 extended precision), rounded to even,
-//! printed with 17 digits after the point and without trailing zeros. Exact integer arithmetic: the same on every
-//! machine. Unlike Redis, texts are limited to `limits::FLOAT_TEXT_MAX` bytes and magnitudes to what fits there.
+//! Adds floating-point numbers as Redis does for INCRBYFLOAT.
+//!
+//! Numbers have a 64-bit mantissa (x87 extended precision) and round half to even. They are printed with 17
+//! digits after the point, without trailing zeros. The implementation uses exact integer arithmetic, so every
+//! machine computes the same result. Unlike in Redis, the text of a number is limited to
+//! `limits::FLOAT_TEXT_MAX` bytes, which also limits its magnitude.
 
 use crate::limits::FLOAT_TEXT_MAX;
 use std::cmp::Ordering;
 
-/// Why there is no sum.
+/// The reason why two numbers cannot be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// One of the texts is not a number.
+    /// One of the operands is not a valid number.
     NotFloat,
-    /// The sum is infinite or not a number.
+    /// The sum is infinite, is NaN, or is too large to print.
     NotFinite,
 }
 
-/// The text of the sum of two numbers.
+/// Adds two numbers that are given as text, and returns the sum as text.
 pub fn add(first: &[u8], second: &[u8]) -> Result<String, Error> {
     let (first, second) = (parse(first)?, parse(second)?);
     let (Parsed::Finite(first), Parsed::Finite(second)) = (first, second) else {
@@ -28,22 +31,24 @@ pub fn add(first: &[u8], second: &[u8]) -> Result<String, Error> {
     }
 }
 
-/// Decimal exponents beyond this are refused (large) or zero (small).
+/// The largest supported decimal exponent. A number with a larger exponent is rejected, and one with an
+/// exponent below the negated limit becomes zero.
 const EXPONENT_MAX: i64 = 1200;
 const EXPONENT_MIN: i64 = -EXPONENT_MAX;
 const _: () = assert!(FLOAT_TEXT_MAX < EXPONENT_MAX as usize);
-/// Smaller decimals vanish in 80 bits, and are refused for it: the smallest float is 2^-16445.
+/// The smallest accepted decimal magnitude. Smaller numbers are rejected because they underflow an 80-bit
+/// float, whose smallest value is 2^-16445.
 const DECIMAL_MAGNITUDE_MIN: i64 = -4950;
-/// The same for hexadecimal numbers.
+/// The smallest accepted binary exponent of a hexadecimal number. Smaller numbers underflow an 80-bit float.
 const BINARY_MAGNITUDE_MIN: i64 = -16_445;
-/// As `EXPONENT_MAX`, for hexadecimal numbers.
+/// The largest supported binary exponent of a hexadecimal number.
 const BINARY_EXPONENT_MAX: i64 = 8192;
 const BINARY_EXPONENT_MIN: i64 = -BINARY_EXPONENT_MAX;
-/// Digits after the point.
+/// The number of digits that are printed after the decimal point.
 const FRACTION_DIGITS: usize = 17;
-/// 10^17.
+/// Ten to the power of `FRACTION_DIGITS`.
 const FRACTION_SCALE: u64 = 100_000_000_000_000_000;
-/// Bits of a mantissa.
+/// The width of the mantissa in bits.
 const MANTISSA_BITS: usize = 64;
 
 enum Parsed {
@@ -51,7 +56,7 @@ enum Parsed {
     Infinite,
 }
 
-/// `mantissa * 2^exponent`, negated if `negative`. Zero has mantissa 0.
+/// The number `mantissa * 2^exponent`, negated if `negative` is set. Zero has the mantissa 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Float {
     negative: bool,
@@ -84,7 +89,8 @@ fn parse_decimal(text: &[u8]) -> Option<Float> {
     let (digits, mark) = split_at_mark(text, b'e');
     let (number, fraction) = read_digits(digits, 10)?;
     let exponent = mark.map_or(Some(0), read_exponent)? - fraction;
-    // Counts leading zeros too: close enough at magnitudes that no sum shows.
+    // This estimate counts leading zeros too. That is accurate enough, because such tiny numbers never affect
+    // a printed sum.
     let magnitude = exponent + i64::try_from(digits.len()).ok()?;
     match exponent {
         _ if number.is_zero() => Some(Float::ZERO),
@@ -113,7 +119,7 @@ fn parse_hex(text: &[u8]) -> Option<Float> {
     }
 }
 
-/// The digits, and what follows the exponent mark if there is one.
+/// Splits a number at its exponent marker. Returns the digits, and the exponent's text if there is one.
 fn split_at_mark(text: &[u8], mark: u8) -> (&[u8], Option<&[u8]>) {
     match text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark)) {
         Some(at) => (&text[..at], Some(&text[at + 1..])),
@@ -121,7 +127,8 @@ fn split_at_mark(text: &[u8], mark: u8) -> (&[u8], Option<&[u8]>) {
     }
 }
 
-/// Digits with at most one point: their number without the point, and how many follow it.
+/// Parses digits with at most one point. Returns their value without the point, and the number of digits
+/// after the point.
 fn read_digits(text: &[u8], base: u32) -> Option<(Natural, i64)> {
     let (mut number, mut count, mut point) = (Natural::default(), 0, None);
     for byte in text {
@@ -135,7 +142,7 @@ fn read_digits(text: &[u8], base: u32) -> Option<(Natural, i64)> {
     (count > 0).then(|| (number, point.map_or(0, |point| count - point)))
 }
 
-/// A signed decimal exponent; absurd ones saturate.
+/// Parses a signed decimal exponent. Its magnitude saturates at one million.
 fn read_exponent(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -153,7 +160,7 @@ fn read_exponent(text: &[u8]) -> Option<i64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// `number / divisor`, rounded.
+/// Returns `number / divisor`, rounded to the nearest float.
 fn quotient(number: &Natural, divisor: &Natural) -> Float {
     let wanted = divisor.bits() + MANTISSA_BITS + 2;
     let shift = wanted.saturating_sub(number.bits());
@@ -172,7 +179,8 @@ impl Float {
         exponent: 0,
     };
 
-    /// The nearest float to `number * 2^exponent` (and a bit more, if `sticky`), ties to even.
+    /// Returns the float nearest to `number * 2^exponent`, with ties to even. `sticky` means that the exact
+    /// value is slightly larger than that product.
     fn round(number: &Natural, exponent: i64, sticky: bool) -> Float {
         let excess = number.bits().saturating_sub(MANTISSA_BITS);
         let mut exponent = exponent + i64::try_from(excess).expect("a few thousand bits");
@@ -226,7 +234,7 @@ impl Float {
         }
     }
 
-    /// 17 digits after the point, then trailing zeros cut.
+    /// Formats the number with 17 digits after the point, and removes trailing zeros.
     fn text(&self) -> String {
         let mut scaled = Natural::from(self.mantissa).times(&Natural::from(FRACTION_SCALE));
         match usize::try_from(self.exponent) {
@@ -250,7 +258,8 @@ impl Float {
     }
 }
 
-/// A natural number of any size: 32-bit digits, the lowest first, no zeros at the top.
+/// An arbitrary-precision natural number. It has 32-bit digits, least significant first, and no leading zero
+/// digits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Natural(Vec<u32>);
 
@@ -288,7 +297,7 @@ impl Natural {
         (0..end.min(self.bits())).any(|at| self.bit(at))
     }
 
-    /// 64 bits, the lowest of which is bit `at`.
+    /// Returns the 64 bits that start at bit `at`.
     fn low_u64_after(&self, at: usize) -> u64 {
         (0..MANTISSA_BITS).fold(0, |value, bit| value | u64::from(self.bit(at + bit)) << bit)
     }
@@ -340,7 +349,7 @@ impl Natural {
         Natural(shifted).trimmed()
     }
 
-    /// Divided by `2^bits`, rounded to the nearest, ties to even.
+    /// Divides by `2^bits`, and rounds to the nearest integer with ties to even.
     fn rounded_down_by(&self, bits: usize) -> Natural {
         let kept = self.bits().saturating_sub(bits);
         let mut quotient = Natural(vec![0; kept.div_ceil(32)]);
@@ -368,7 +377,7 @@ impl Natural {
         Natural(sum).trimmed()
     }
 
-    /// The difference; `other` is not larger.
+    /// Returns `self - other`. Panics if `other` is larger.
     fn minus(&self, other: &Natural) -> Natural {
         let mut borrow = false;
         let mut difference = Vec::with_capacity(self.0.len());
@@ -393,7 +402,8 @@ impl Natural {
             .then_with(|| self.0.iter().rev().cmp(other.0.iter().rev()))
     }
 
-    /// The quotient, and whether there is no remainder. One bit at a time: divisors are a few thousand bits at most.
+    /// Returns the quotient, and whether the division is exact. Dividing one bit at a time is fast enough,
+    /// because divisors have at most a few thousand bits.
     fn divided(&self, divisor: &Natural) -> (Natural, bool) {
         let mut quotient = vec![0u32; self.0.len()];
         let mut rest = Natural::default();
@@ -432,7 +442,7 @@ impl Natural {
     }
 }
 
-/// The low 32 bits.
+/// Returns the low 32 bits of `value`.
 fn low_half(value: u64) -> u32 {
     (value & u64::from(u32::MAX)) as u32
 }

@@ -1,4 +1,5 @@
-//! Integers as text, with Redis's strict rules: no sign but `-`, no leading zeros, no spaces, 64 bits signed.
+//! Converts between signed 64-bit integers and text, with the strict rules of Redis: no `+` sign, no leading
+//! zeros and no spaces.
 
 /// Parses a canonical signed integer.
 pub fn parse(text: &[u8]) -> Option<i64> {
@@ -14,13 +15,13 @@ trait CheckedNegOf {
 }
 
 impl CheckedNegOf for u64 {
-    /// The negative of this magnitude, if it fits.
+    /// Returns the negation of this number, or `None` if it does not fit in an `i64`.
     fn checked_neg_of(self) -> Option<i64> {
         0i64.checked_sub_unsigned(self)
     }
 }
 
-/// The value of digits that start with 1 to 9.
+/// Parses decimal digits without a leading zero. Returns `None` for other input or on overflow.
 fn canonical(digits: &[u8]) -> Option<u64> {
     if !matches!(digits.first(), Some(b'1'..=b'9')) || digits.len() > 20 {
         return None;
@@ -38,7 +39,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// Writes the number.
+    /// Formats `number` as decimal text.
     pub fn of(number: i64) -> Text {
         let mut text = Text {
             bytes: [0; 20],
@@ -63,7 +64,7 @@ impl Text {
         self.bytes[self.start] = byte;
     }
 
-    /// The digits.
+    /// Returns the text as ASCII bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[self.start..]
     }
