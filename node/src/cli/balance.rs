@@ -1,4 +1,5 @@
-//! `flotilla balance`: how replicas are placed, whether that is as it should be, and what is moved next.
+//! `flotilla balance`: shows and changes the placement rules, and shows the current balance and the planned
+//! moves.
 
 use super::connect::{ConnectArguments, with_client};
 use super::node::labels;
@@ -20,35 +21,41 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BalanceCommand {
-    /// Show the rules, what is under way, and how much each node has.
+    /// Show the placement rules, the running operations, and each node's replicas and leaders.
     Status {
         #[command(flatten)]
         watch: WatchArguments,
         #[command(flatten)]
         connection: ConnectArguments,
     },
-    /// Move nothing only to balance. Lost replicas are replaced all the same.
+    /// Pause rebalancing. Lost replicas are still replaced.
     Pause(OrderArguments),
-    /// Move replicas and leaders again where that balances them.
+    /// Resume rebalancing of replicas and leaders.
     Resume(OrderArguments),
-    /// Show how replicas are placed, or change it.
+    /// Show or change the placement rules.
+    ///
+    /// Without options, this prints the current rules. A rule that you do not specify keeps its value.
     Rules(RulesArguments),
-    /// Show what is moved next, and what cannot be though it should.
+    /// Show the next planned moves, and the ranges whose moves are blocked.
     Plan(PlanArguments),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct RulesArguments {
-    /// Replicas of each range: 1, 3, 5 or 7.
+    /// Set the number of replicas of each range: 1, 3, 5 or 7.
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
-    /// Labels whose values should differ between the replicas of a range, the most important first. Empty: none.
+    /// Spread each range's replicas over different values of these labels, the most important label first.
+    ///
+    /// An empty value removes the rule.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = label_name)]
     spread: Option<Vec<String>>,
-    /// Labels that a node must have to get replicas. Empty: none.
+    /// Place replicas only on nodes that have these labels.
+    ///
+    /// An empty value removes the rule.
     #[arg(long, value_name = "NAME=VALUE,...", num_args = 1.., value_parser = values::labels)]
     require: Option<Vec<BTreeMap<String, String>>>,
-    /// Merge small ranges by themselves only while there are more than this.
+    /// Merge small ranges automatically only while the cluster has more than N ranges.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     ranges: Option<u32>,
     #[command(flatten)]
@@ -57,7 +64,10 @@ pub(super) struct RulesArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct PlanArguments {
-    /// As if this had been ordered: `decommission 3`, `drain 3`, `undrain 3`, `replace 3`, `label 3 zone=a`, `replicas 5`.
+    /// Show the plan as if this action had been requested. Can be repeated.
+    ///
+    /// The actions are `decommission 3`, `drain 3`, `undrain 3`, `replace 3`, `label 3 zone=a` and
+    /// `replicas 5`, where 3 is a node ID. Nothing is changed.
     #[arg(long = "if", value_name = "ORDER", value_parser = supposed)]
     supposed: Vec<AdminRequest>,
     #[command(flatten)]
@@ -69,13 +79,15 @@ pub(super) struct PlanArguments {
 fn label_name(text: &str) -> Result<String, String> {
     match text.trim() {
         "" => Ok(String::new()),
-        name if name.contains('=') => Err(format!("`{name}` is no name of a label: write it like zone")),
-        // The same limits as where labels are given.
+        name if name.contains('=') => Err(format!(
+            "`{name}` is not a label name: give only the name, such as `zone`"
+        )),
+        // Validate the name against the same limits as the labels of a node.
         name => values::labels(&format!("{name}=?")).map(|_| name.to_owned()),
     }
 }
 
-/// An order in the words of the command line.
+/// Parses the value of `balance plan --if` into the admin request that it describes.
 fn supposed(text: &str) -> Result<AdminRequest, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let id = |text: &str| values::count(text, 1, u64::MAX);
@@ -97,7 +109,8 @@ fn supposed(text: &str) -> Result<AdminRequest, String> {
             ..Rules::default()
         })),
         _ => Err(format!(
-            "--if does not support the order `{text}`: write `decommission 3`, `replace 3`, `drain 3`, `undrain 3`, `label 3 zone=a` or `replicas 5`"
+            "--if does not support `{text}`: use `decommission 3`, `replace 3`, `drain 3`, `undrain 3`, \
+             `label 3 zone=a` or `replicas 5`"
         )),
     }
 }
@@ -163,7 +176,7 @@ fn settings_lines(settings: &Settings) -> Vec<String> {
         .iter()
         .map(|(name, value)| format!("{name}={value}"));
     let balancing = if settings.is_paused {
-        "paused; lost replicas are replaced all the same"
+        "paused; lost replicas are still replaced"
     } else {
         "on"
     };
@@ -173,8 +186,8 @@ fn settings_lines(settings: &Settings) -> Vec<String> {
         format!("require    {}", or_none(require.collect())),
         format!("balancing  {balancing}"),
         format!(
-            "merging    while there are more than {} ranges, and 8 for each node",
-            settings.ranges
+            "merging    only while the cluster has more than {}, and more than 8 per node",
+            counted(settings.ranges as usize, "range")
         ),
     ]
 }
@@ -189,7 +202,7 @@ fn settings_json(settings: &Settings) -> Value {
     })
 }
 
-/// Replicas and leaders of ranges with keys on a node.
+/// Returns the number of replicas and the number of leaders on `node`, not counting the meta group.
 fn load(cluster_state: &ClusterState, node: u64) -> [usize; 2] {
     let ranges = cluster_state
         .ranges
@@ -200,7 +213,7 @@ fn load(cluster_state: &ClusterState, node: u64) -> [usize; 2] {
     [replicas.count(), leads.count()]
 }
 
-/// What those nodes have on average that are to have replicas.
+/// Returns the average numbers of replicas and leaders over the nodes that are meant to hold replicas.
 fn average(cluster_state: &ClusterState) -> [f64; 2] {
     let serving = cluster_state.nodes.iter().filter(|(_, node)| node.state.serves());
     let loads: Vec<[usize; 2]> = serving.map(|(id, _)| load(cluster_state, *id)).collect();
@@ -210,7 +223,8 @@ fn average(cluster_state: &ClusterState) -> [f64; 2] {
     })
 }
 
-/// What is special about a node.
+/// Returns the entries of a node's REMARKS cell: any unusual membership state, maintenance, unreachability or
+/// fault.
 fn remarks(cluster_state: &ClusterState, id: u64, node: &Node) -> Vec<String> {
     let maintenance = cluster_state
         .maintenance_left(id)
@@ -278,7 +292,7 @@ fn render_status(cluster_state: &ClusterState, output: Format) -> String {
     lines.join("\n")
 }
 
-/// Why nothing is moved now, if so.
+/// Returns the reason why all moves are on hold, or `None` if they are not.
 fn hold(cluster_state: &ClusterState) -> Option<&str> {
     Some(&cluster_state.hold[..]).filter(|hold| !hold.is_empty())
 }
@@ -291,9 +305,10 @@ fn show_plan(arguments: &PlanArguments, output: Format) -> Result<(), Failure> {
     let mut cluster_state = with_client(&arguments.connection, async |client| cluster_state(&client).await)?;
     for order in &arguments.supposed {
         let decision = weigh(&cluster_state, order)?;
-        // Not all that follows is an operation: a drained node hands its leaders over by itself.
+        // Print the decision too, because not every effect is an operation in the plan. For example, a
+        // drained node transfers its leaderships by itself.
         if output != Format::Json {
-            output::print(&format!("supposed: {}", decision.says));
+            output::print(&format!("assuming: {}", decision.says));
         }
         if let Some(command) = decision.command {
             cluster_state = after(&cluster_state, &command);
@@ -324,7 +339,7 @@ fn render_plan(
         steps => lines.push(steps_table(steps, output)),
     }
     let blocked = blocked.iter();
-    lines.extend(blocked.map(|blocked| format!("range {} waits: {}", blocked.range, blocked.why)));
+    lines.extend(blocked.map(|blocked| format!("range {} is blocked: {}", blocked.range, blocked.why)));
     lines.join("\n")
 }
 

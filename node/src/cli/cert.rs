@@ -1,4 +1,4 @@
-//! `flotilla cert`: certificates of a cluster, its nodes and clients.
+//! `flotilla cert`: creates the certificates of a cluster's CA, nodes and clients.
 
 use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
@@ -12,20 +12,22 @@ use transport_quic::ClusterId;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CertCommand {
-    /// Make a CA: a new cluster. Its key makes the other certificates; keep it away from the nodes.
+    /// Create the certificate authority (CA) of a new cluster.
+    ///
+    /// The CA's private key signs all other certificates. Do not copy it to the nodes.
     Ca {
-        /// Make one more CA for this cluster instead, to take the place of the old one (32 hex digits).
+        /// Create a replacement CA for the existing cluster with this ID (32 hex digits).
         #[arg(long, value_name = "ID")]
         cluster: Option<ClusterId>,
         #[command(flatten)]
         place: Place,
     },
-    /// Make the certificate of a node, in the CA's directory.
+    /// Create a node certificate in the CA's directory.
     Node {
-        /// The node's id.
+        /// The ID of the node.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
-        /// A name or address of the node's host, for clients that check it; may be repeated.
+        /// Add a host name or IP address of the node, for clients that verify it. Can be repeated.
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
@@ -33,9 +35,9 @@ pub(super) enum CertCommand {
         #[command(flatten)]
         place: Place,
     },
-    /// Make the certificate of a client, in the CA's directory.
+    /// Create a client certificate in the CA's directory.
     Client {
-        /// The client's name.
+        /// The name of the client.
         #[arg(long, default_value = "cli", value_name = "NAME")]
         name: String,
         #[command(flatten)]
@@ -47,14 +49,14 @@ pub(super) enum CertCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct Place {
-    /// Where the CA's files are and the new ones go.
+    /// The directory that holds the CA's files and receives the new files.
     #[arg(long, default_value = "./certs", value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Life {
-    /// How long the certificate is valid.
+    /// The number of days for which the certificate is valid.
     #[arg(long, default_value_t = tls::LEAF_LIFETIME.as_secs() / SECONDS_PER_DAY, value_name = "DAYS",
           value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
@@ -102,7 +104,7 @@ fn render(whom: &str, files: &Files, output: Format) -> String {
         files.key.display().to_string(),
     );
     match output {
-        Format::Table | Format::Wide => format!("made {certificate} and {key} for {whom}"),
+        Format::Table | Format::Wide => format!("created {certificate} and {key} for {whom}"),
         Format::Json => json_list(
             "CertificateList",
             vec![json!({ "for": whom, "certificate": certificate, "key": key })],
@@ -128,7 +130,7 @@ mod tests {
         let files = Files::of_node("c".as_ref(), NodeId(2));
         assert_eq!(
             render("node 2", &files, Format::Table),
-            "made c/node-2.crt and c/node-2.key for node 2"
+            "created c/node-2.crt and c/node-2.key for node 2"
         );
         assert_eq!(
             render("node 2", &files, Format::Json),

@@ -1,10 +1,12 @@
-//! `flotilla range check`: asks every node for the ranges it knows and says what does not fit together. The rules are
-//! pure functions over the answers.
+//! `flotilla range check`: fetches every node's list of ranges and reports inconsistencies.
+//!
+//! The checks are pure functions of the responses, so they can be tested without a cluster.
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_list, table};
 use super::stuck::StuckReplicas;
 use crate::exit::{Code, Failure};
+use crate::placement::words::counted;
 use crate::view::FrozenRange;
 use clap::Args;
 use flotilla_client::{AuditRow, AuditVerdict, NodeRow, RangeRow};
@@ -13,37 +15,37 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {
-    /// How keys are written.
+    /// The encoding of keys in the output.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,
 }
 
-/// What one node knows; Err: it does not answer.
+/// One node's view of the cluster's ranges. `ranges` holds an error message if the node did not respond.
 struct View {
     node: u64,
     ranges: Result<Vec<RangeRow>, String>,
-    /// How the last audits of ranges ended, as its replicas saw them.
+    /// The result of each range's latest audit, as seen by this node's replicas.
     audits: Vec<AuditRow>,
 }
 
-/// Something that does not fit.
+/// An inconsistency that a check has found.
 #[derive(Debug, PartialEq, Eq)]
 struct Finding {
     grade: Grade,
-    /// Where it was seen.
+    /// The node that reported the inconsistency, if it concerns a single node.
     node: Option<u64>,
     range: Option<u64>,
     what: String,
 }
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Grade {
-    /// Must not be.
+    /// A state that must not occur. The command exits with code 5.
     Error,
-    /// Passes by itself in a moment, or is worth a look.
+    /// A state that is usually transient, but may be worth investigating.
     Note,
 }
 
@@ -69,12 +71,17 @@ pub(super) fn run(arguments: &CheckArguments, output: Format) -> Result<(), Fail
         0 => Ok(()),
         errors => {
             let all = if errors == 1 {
-                "one error"
+                "1 error"
             } else {
                 &format!("{errors} errors")
             };
-            Err(Failure::new(Code::NotHealthy, format!("{all}, see above")).hint(
-                "what a split, an election or a restart has just changed passes in seconds: check again",
+            Err(Failure::new(
+                Code::NotHealthy,
+                format!("the check found {all}; see the list above"),
+            )
+            .hint(
+                "errors caused by a recent split, election or restart disappear within seconds, so run the \
+                 check again",
             ))
         }
     }
@@ -90,7 +97,7 @@ async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<View>, StuckRepli
         .collect();
     let mut views = Vec::new();
     for view in asked {
-        views.push(view.await.expect("asking does not panic"));
+        views.push(view.await.expect("the task that queries a node does not panic"));
     }
     Ok((views, stuck))
 }
@@ -108,7 +115,7 @@ async fn ask(connection: ConnectArguments, node: NodeRow) -> View {
     View { node, ranges, audits }
 }
 
-/// All that does not fit, the worst first.
+/// Runs the audit, coverage and agreement checks. Returns the findings, with errors before notes.
 fn check(views: &[View], key_format: KeyFormat) -> Vec<Finding> {
     let mut findings = Vec::new();
     for View { node, ranges, audits } in views {
@@ -119,7 +126,7 @@ fn check(views: &[View], key_format: KeyFormat) -> Vec<Finding> {
                 grade: Grade::Error,
                 node: Some(*node),
                 range: None,
-                what: format!("the node does not answer: {why}"),
+                what: format!("the node does not respond: {why}"),
             }),
         }
     }
@@ -130,14 +137,16 @@ fn check(views: &[View], key_format: KeyFormat) -> Vec<Finding> {
     findings
 }
 
-/// Returns an error for each range that has been frozen for long, and for each replica that is no longer a member.
+/// Returns an error for each range that has been frozen for too long, and for each replica that its node
+/// still keeps after it was removed from its range.
 fn check_stuck(views: &[View], stuck: &StuckReplicas) -> Vec<Finding> {
     let frozen = by_range(views).into_iter().filter_map(|(range, sightings)| {
         let generation = sightings.iter().map(|(_, range)| range.generation).max()?;
         let frozen = stuck.freeze_of(range, generation).filter(FrozenRange::is_long)?;
         let (seconds, into) = (frozen.frozen_ms / 1000, frozen.into);
         let what = format!(
-            "the range has been frozen for {seconds} s for a merge into range {into}, and serves no key: restore a majority of both ranges"
+            "the range has been frozen for {seconds} s for a merge into range {into}, and serves no \
+             requests: restore a majority of both ranges"
         );
         Some((None, range, what))
     });
@@ -154,15 +163,16 @@ fn check_stuck(views: &[View], stuck: &StuckReplicas) -> Vec<Finding> {
     frozen.chain(removed).map(finding).collect()
 }
 
-/// Replicas have the same state.
+/// Returns an error if the audit found that the range's replicas differ.
 fn check_audit(node: u64, audit: &AuditRow) -> Option<Finding> {
     let what = match audit.verdict {
         AuditVerdict::Same => return None,
         AuditVerdict::Barred => {
-            "the replica is barred, because its state differed from that of most others: docs/operations.md says what to do"
+            "the replica is quarantined (barred) because its state differed from the majority's; see \
+             docs/operating/audits.md"
         }
         AuditVerdict::Unclear => {
-            "the replicas differ, and no state is that of most of them: docs/operations.md says what to do"
+            "the replicas differ, and no majority has the same state; see docs/operating/audits.md"
         }
     };
     Some(Finding {
@@ -173,7 +183,7 @@ fn check_audit(node: u64, audit: &AuditRow) -> Option<Finding> {
     })
 }
 
-/// A node's ranges cover every key once.
+/// Checks that a node's ranges cover every key exactly once. Returns an error for each gap and overlap.
 fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut finding = |range: &RangeRow, what| {
@@ -185,18 +195,18 @@ fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Fi
         });
     };
     let shown = |key: &[u8]| key_format.show(key);
-    let mut covered = Some(&[][..]); // every key before this one; None: all
+    let mut covered = Some(&[][..]); // Keys below this are covered. `None` means all keys.
     for range in ranges {
         match covered {
             None => finding(
                 range,
-                "overlaps the range before it, which goes to the end".to_owned(),
+                "overlaps the previous range, which extends to the end of the key space".to_owned(),
             ),
             Some(until) if &range.start[..] > until => {
                 finding(
                     range,
                     format!(
-                        "nobody holds the keys from {} to {}",
+                        "no range holds the keys from {} to {}",
                         shown(until),
                         shown(&range.start)
                     ),
@@ -206,7 +216,7 @@ fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Fi
                 finding(
                     range,
                     format!(
-                        "overlaps the range before it, from {} to {}",
+                        "overlaps the previous range, from {} to {}",
                         shown(&range.start),
                         shown(until)
                     ),
@@ -217,12 +227,15 @@ fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Fi
         covered = range.end.as_deref();
     }
     if let (Some(until), Some(last)) = (covered, ranges.last()) {
-        finding(last, format!("nobody holds the keys from {} on", shown(until)));
+        finding(
+            last,
+            format!("no range holds the keys from {} to the end", shown(until)),
+        );
     }
     findings
 }
 
-/// What each node says about each range.
+/// Groups the nodes' reports by range ID. Each report is paired with the ID of the node that sent it.
 fn by_range(views: &[View]) -> BTreeMap<u64, Vec<(u64, &RangeRow)>> {
     let mut sightings: BTreeMap<u64, Vec<(u64, &RangeRow)>> = BTreeMap::new();
     for view in views {
@@ -233,7 +246,8 @@ fn by_range(views: &[View]) -> BTreeMap<u64, Vec<(u64, &RangeRow)>> {
     sightings
 }
 
-/// Nodes that know the same generation of a range know the same range; somebody leads it.
+/// Checks the nodes' reports of one range. Nodes that know the newest generation must agree on the bounds and
+/// the replicas, and at least one node must know a leader.
 fn check_agreement(sightings: &[(u64, &RangeRow)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let (_, first) = sightings[0];
@@ -251,18 +265,21 @@ fn check_agreement(sightings: &[(u64, &RangeRow)]) -> Vec<Finding> {
         .max()
         .unwrap_or_default();
     let current = || sightings.iter().filter(|(_, range)| range.generation == newest);
-    let (witness, range) = *current().next().expect("the newest is among them");
+    let (witness, range) = *current().next().expect("some report has the newest generation");
     let bounds = |range: &RangeRow| (range.start.clone(), range.end.clone(), range.homes());
     for (node, other) in current().filter(|(_, other)| bounds(other) != bounds(range)) {
         finding(
             Grade::Error,
-            format!("nodes {witness} and {node} differ about generation {newest}: {other:?}"),
+            format!("nodes {witness} and {node} disagree about generation {newest}: {other:?}"),
         );
     }
     for (node, old) in sightings.iter().filter(|(_, range)| range.generation < newest) {
         finding(
             Grade::Note,
-            format!("node {node} knows generation {} of {newest}", old.generation),
+            format!(
+                "node {node} knows generation {}, but the newest is {newest}",
+                old.generation
+            ),
         );
     }
     let mut leaders: Vec<u64> = sightings.iter().filter_map(|(_, range)| range.leader).collect();
@@ -271,7 +288,10 @@ fn check_agreement(sightings: &[(u64, &RangeRow)]) -> Vec<Finding> {
     match leaders[..] {
         [] => finding(Grade::Error, "no node knows a leader".to_owned()),
         [_] => {}
-        _ => finding(Grade::Note, format!("nodes differ about the leader: {leaders:?}")),
+        _ => finding(
+            Grade::Note,
+            format!("nodes disagree about the leader: {leaders:?}"),
+        ),
     }
     findings
 }
@@ -290,10 +310,10 @@ fn render(views: &[View], findings: &[Finding], output: Format) -> String {
         return json_list("RangeFindingList", findings.iter().map(item).collect());
     }
     if findings.is_empty() {
-        let ranges = by_range(views).len();
         return format!(
-            "{ranges} ranges cover every key once, and all {} nodes agree",
-            views.len()
+            "checked {} on {}: every key is covered once, and the nodes agree",
+            counted(by_range(views).len(), "range"),
+            counted(views.len(), "node")
         );
     }
     let columns = [
@@ -338,7 +358,7 @@ mod tests {
         }
     }
 
-    /// The grades and texts of what is found.
+    /// Returns the grade and the text of each finding for `views`.
     fn found(views: &[View]) -> Vec<(Grade, String)> {
         let findings = check(views, KeyFormat::Escaped).into_iter();
         findings.map(|finding| (finding.grade, finding.what)).collect()
@@ -351,7 +371,7 @@ mod tests {
         assert_eq!(found(&views), []);
         assert_eq!(
             render(&views, &[], Format::Table),
-            "2 ranges cover every key once, and all 2 nodes agree"
+            "checked 2 ranges on 2 nodes: every key is covered once, and the nodes agree"
         );
     }
 
@@ -389,19 +409,22 @@ mod tests {
     #[test]
     fn gaps_and_overlaps_are_errors() {
         let cases: [(&[RangeRow], &str); 5] = [
-            (&[range(2, "b", None, 1)], "nobody holds the keys from  to b"),
-            (&[range(2, "", Some("m"), 1)], "nobody holds the keys from m on"),
+            (&[range(2, "b", None, 1)], "no range holds the keys from  to b"),
+            (
+                &[range(2, "", Some("m"), 1)],
+                "no range holds the keys from m to the end",
+            ),
             (
                 &[range(2, "", Some("m"), 1), range(3, "n", None, 1)],
-                "nobody holds the keys from m to n",
+                "no range holds the keys from m to n",
             ),
             (
                 &[range(2, "", Some("m"), 1), range(3, "k", None, 1)],
-                "overlaps the range before it, from k to m",
+                "overlaps the previous range, from k to m",
             ),
             (
                 &[range(2, "", None, 1), range(3, "k", None, 1)],
-                "overlaps the range before it, which goes to the end",
+                "overlaps the previous range, which extends to the end of the key space",
             ),
         ];
         for (ranges, what) in cases {
@@ -435,7 +458,13 @@ mod tests {
         let before = [range(2, "", None, 1)];
         let other = [range(2, "", Some("n"), 2), range(3, "n", None, 2)];
         let late = found(&[view(1, &now), view(2, &before)]);
-        assert_eq!(late, [(Grade::Note, "node 2 knows generation 1 of 2".to_owned())]);
+        assert_eq!(
+            late,
+            [(
+                Grade::Note,
+                "node 2 knows generation 1, but the newest is 2".to_owned()
+            )]
+        );
         let split_brain = found(&[view(1, &now), view(2, &other)]);
         assert_eq!(split_brain.len(), 2, "{split_brain:?}");
         assert!(split_brain.iter().all(|(grade, _)| *grade == Grade::Error));
@@ -457,7 +486,7 @@ mod tests {
         };
         assert_eq!(
             first,
-            &(Grade::Error, "the node does not answer: no answer".to_owned())
+            &(Grade::Error, "the node does not respond: no answer".to_owned())
         );
         assert_eq!(second, &(Grade::Error, "no node knows a leader".to_owned()));
         let elsewhere = RangeRow {
@@ -467,7 +496,7 @@ mod tests {
         let differ = found(&[view(1, &[range(2, "", None, 1)]), view(2, &[elsewhere])]);
         assert_eq!(
             differ,
-            [(Grade::Note, "nodes differ about the leader: [1, 2]".to_owned())]
+            [(Grade::Note, "nodes disagree about the leader: [1, 2]".to_owned())]
         );
     }
 }

@@ -1,4 +1,4 @@
-//! `flotilla range ls` and `node ls`, and the dispatch of the other commands for ranges and nodes.
+//! Implements `flotilla range ls` and `node ls`, and dispatches the other `range` and `node` subcommands.
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::moves::{self, MoveCommand};
@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RangeCommand {
-    /// List all ranges in key order, as one node sees them.
+    /// List all ranges in key order, as the connected node sees them.
     Ls {
-        /// How keys are written in the table.
+        /// The encoding of keys in the table.
         #[arg(long, value_enum, default_value_t)]
         key_format: KeyFormat,
         #[command(flatten)]
@@ -28,19 +28,26 @@ pub(super) enum RangeCommand {
         #[command(flatten)]
         connection: ConnectArguments,
     },
-    /// Show a range and each of its replicas, as their own nodes see them.
+    /// Show a range and the state of each of its replicas.
+    ///
+    /// Each replica's state is fetched from the node that hosts it.
     Show(inspect::ShowArguments),
-    /// Say which ranges hold these keys.
+    /// Find the ranges that hold the given keys.
     Locate(inspect::LocateArguments),
-    /// Split ranges at keys, or a range into parts, by size or by load.
+    /// Split ranges at given keys, or split one range into parts, by size or by load.
     Split(split::SplitArguments),
-    /// Show the ranges that are used most, and why they are not split if they should be.
+    /// List the busiest ranges, with the reason if a range should be split but is not.
     Hot(hot::HotArguments),
-    /// Ask every node whether the ranges it knows fit together; exit code 5 if they do not.
+    /// Check that all nodes have a consistent view of the ranges.
+    ///
+    /// The ranges must cover every key exactly once and have a leader, and their replicas must not differ.
+    /// Exits with code 5 if the check finds an error.
     Check(check::CheckArguments),
-    /// Say why a range's replicas are where they are, and what comes next.
+    /// Explain the placement of a range's replicas, and show its next planned move.
     Explain(explain::ExplainArguments),
-    /// Set the clock of a range to the time of the nodes. Keys keep their remaining time to live.
+    /// Reset a range's clock to the time of the nodes.
+    ///
+    /// Keys keep their remaining time to live.
     RepairClock(super::repair_clock::RepairClockArguments),
     #[command(flatten)]
     Move(MoveCommand),
@@ -48,18 +55,20 @@ pub(super) enum RangeCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {
-    /// List all nodes, as one of them sees them.
+    /// List all nodes, as the connected node sees them.
     Ls {
         #[command(flatten)]
         watch: WatchArguments,
         #[command(flatten)]
         connection: ConnectArguments,
     },
-    /// Show a node and its replicas, as itself sees them.
+    /// Show a node and its replicas, as that node sees them.
     Show(inspect::NodeShowArguments),
-    /// Say what is to become of a node, and what keeps it from leaving.
+    /// Show a node's membership state and what blocks its decommissioning.
     Explain(explain::ExplainArguments),
-    /// Check that every range would still serve without a node; exit code 5 if not, or if that is not known.
+    /// Check whether every range would stay available if a node stopped.
+    ///
+    /// Exits with code 5 if the node is not safe to stop, or if that cannot be determined.
     SafeToStop(safe_to_stop::SafeToStopArguments),
     #[command(flatten)]
     Stats(StatsCommand),
@@ -109,7 +118,8 @@ pub(super) fn nodes(command: &NodeCommand, output: Format) -> Result<(), Failure
     }
 }
 
-/// `states` holds the membership state and the HTTP address of the nodes, as far as they are known.
+/// Renders the output of `node ls`. `states` holds the membership state and HTTP address of each node for
+/// which they are known.
 fn render_nodes(nodes: &[NodeRow], states: &BTreeMap<u64, NodeFacts>, output: Format) -> String {
     if output == Format::Json {
         let items = nodes.iter().map(|node| node_json(node, states.get(&node.id)));
@@ -159,7 +169,7 @@ fn reached(node: &NodeRow) -> &'static str {
     if node.live { "live" } else { "unreachable" }
 }
 
-/// Returns `true` if the node has been unreachable for so long that its replicas are replaced.
+/// Returns `true` if the node has been unreachable for so long that the cluster replaces its replicas.
 fn is_lost(node: &NodeRow, facts: Option<&NodeFacts>) -> bool {
     !node.live && facts.is_some_and(|facts| facts.replaced_in_seconds == Some(0))
 }

@@ -1,5 +1,7 @@
-//! How commands reach a cluster: flags, environment, the profile that `dev` left behind; and what a client's error
-//! means for the exit code.
+//! Connects commands to a cluster, and maps client errors to exit codes.
+//!
+//! Each connection setting comes from a flag, an environment variable, the profile that `flotilla dev` wrote,
+//! or a default, in that order of precedence.
 
 use super::profile::{DEV_DIRECTORY, Profile};
 use crate::exit::{Code, Failure};
@@ -10,16 +12,16 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Where nodes listen unless told otherwise.
+/// The address at which a node listens by default.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
-/// Where `flotilla cert` puts its files unless told otherwise.
+/// The directory to which `flotilla cert` writes by default.
 const DEFAULT_CERTS: &str = "./certs";
 
-/// Flags of every command that talks to a cluster.
+/// The flags shared by all commands that connect to a cluster.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Connection")]
 pub(super) struct ConnectArguments {
-    /// Nodes to talk to, any of them [default: those of ./flotilla-dev, else 127.0.0.1:7400].
+    /// Connect to any of these nodes [default: those of ./flotilla-dev, else 127.0.0.1:7400].
     #[arg(
         long,
         env = "FLOTILLA_ENDPOINTS",
@@ -30,19 +32,20 @@ pub(super) struct ConnectArguments {
     /// The cluster's CA certificate [default: that of ./flotilla-dev, else ./certs/ca.crt].
     #[arg(long, env = "FLOTILLA_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// This client's certificate [default: that of ./flotilla-dev, else ./certs/client.crt].
+    /// The client certificate [default: that of ./flotilla-dev, else ./certs/client.crt].
     #[arg(long, env = "FLOTILLA_CERT", value_name = "FILE")]
     cert: Option<PathBuf>,
-    /// This client's private key [default: that of ./flotilla-dev, else ./certs/client.key].
+    /// The client's private key [default: that of ./flotilla-dev, else ./certs/client.key].
     #[arg(id = "client_key", long = "key", env = "FLOTILLA_KEY", value_name = "FILE")]
     key: Option<PathBuf>,
-    /// How long one request may take.
+    /// The timeout for each request.
     #[arg(long, env = "FLOTILLA_TIMEOUT", default_value = "5s", value_name = "DURATION", value_parser = values::duration)]
     pub(super) timeout: Duration,
 }
 
 impl ConnectArguments {
-    /// What is not given comes from the profile, if there is one.
+    /// Returns the client options. Settings that were not given come from the `dev` profile if it exists, and
+    /// otherwise from the defaults.
     pub(super) fn resolve(&self) -> Result<ClientOptions, Failure> {
         let profile = Profile::read(Path::new(DEV_DIRECTORY))?;
         let file = |given: &Option<PathBuf>, of: fn(&Profile) -> &PathBuf, default: &str| {
@@ -56,7 +59,8 @@ impl ConnectArguments {
         let key = file(&self.key, |profile| &profile.key, "client.key");
         let tls = Tls::from_files(&ca, &cert, &key).map_err(|error| {
             Failure::new(Code::CannotConnect, error.to_string()).hint(
-                "run this next to a `flotilla dev`, or give --ca, --cert and --key (see `flotilla cert`)",
+                "run this in the directory where `flotilla dev` runs, or pass --ca, --cert and --key (see \
+                 `flotilla cert`)",
             )
         })?;
         let endpoints = match (&self.endpoints[..], profile) {
@@ -71,14 +75,15 @@ impl ConnectArguments {
     }
 }
 
-/// Connects.
+/// Connects to the cluster, and adds a hint to the error if that fails.
 pub(super) async fn connect(options: ClientOptions) -> Result<Client, Failure> {
     Client::connect(options)
         .await
         .map_err(|error| cannot_connect(&error))
 }
 
-/// Connects to one node. It must be reachable from here under the address that nodes use among themselves.
+/// Connects to one specific node. This uses the address that the node advertises to its peers, so that
+/// address must be reachable from this machine.
 pub(super) async fn connect_to(arguments: &ConnectArguments, node: &NodeRow) -> Result<Client, Failure> {
     let options = ClientOptions {
         endpoints: vec![node.address.clone()],
@@ -87,7 +92,7 @@ pub(super) async fn connect_to(arguments: &ConnectArguments, node: &NodeRow) -> 
     connect(options).await
 }
 
-/// Connects several times, each to the next endpoint.
+/// Opens `count` connections, using the endpoints in turn.
 pub(super) async fn connect_pool(options: ClientOptions, count: usize) -> Result<Pool, Failure> {
     Pool::connect(options, count)
         .await
@@ -100,16 +105,19 @@ fn cannot_connect(error: &ConnectError) -> Failure {
     Failure::new(Code::CannotConnect, message).hint(hint)
 }
 
-/// Some node answers when the handshake fails: then it is not the address that is wrong.
+/// Returns the hint for a failed connection. A rejected certificate means that a node did respond, so the
+/// hint then does not blame the address.
 fn advice(cause: ConnectCause) -> &'static str {
     if cause == ConnectCause::Certificate {
-        "one side refuses the other's certificate: --ca, --cert and --key must be of the node's cluster, not expired"
+        "one side rejected the other's certificate: check that --ca, --cert and --key belong to the node's \
+         cluster and have not expired"
     } else {
-        "is a node running there? `flotilla dev` starts a cluster; --endpoints names another"
+        "check that a node is running there, choose other nodes with --endpoints, or start a local cluster \
+         with `flotilla dev`"
     }
 }
 
-/// Connects and runs `command` with the client.
+/// Connects to the cluster, runs `command` with the client, and blocks until it completes.
 pub(super) fn with_client<T, F>(
     arguments: &ConnectArguments,
     command: impl FnOnce(Client) -> F,
@@ -118,36 +126,40 @@ where
     F: Future<Output = Result<T, Failure>>,
 {
     let options = ClientOptions {
-        exactly_once: true, // who types a command wants to know what became of it
+        exactly_once: true, // An interactive user needs to know the outcome of a write.
         ..arguments.resolve()?
     };
     runtime()?.block_on(async { command(connect(options).await?).await })
 }
 
-/// One thread is enough for a client, and the cheapest.
+/// Creates a single-threaded runtime, which is enough for a client and the cheapest to start.
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| Failure::new(Code::Failed, format!("cannot start a runtime: {error}")))
 }
 
-/// What a failed call means for the exit code.
+/// Converts a client error into a failure with the matching exit code and hint.
 pub(super) fn failure(error: Error) -> Failure {
     let text = error.to_string();
     match error {
         Error::Refused(Reason::NoLeader) => {
-            Failure::new(Code::NotHealthy, text).hint("`flotilla status` shows what is missing")
+            Failure::new(Code::NotHealthy, text).hint("run `flotilla status` to see what is wrong")
         }
         Error::Refused(Reason::NoSpace) => Failure::new(Code::Failed, text)
-            .hint("nothing was changed; docs/operations.md says what to do on a full disk"),
+            .hint("nothing was changed; see docs/operating/disks.md for how to recover from a full disk"),
         Error::Refused(Reason::TimedOut) | Error::TimedOut => {
-            Failure::new(Code::TimedOut, text).hint("nothing was changed; allow more with --timeout")
+            Failure::new(Code::TimedOut, text).hint("nothing was changed; try again, or raise --timeout")
         }
-        Error::Unknown => Failure::new(Code::TimedOut, text).hint("repeat it only if that is safe"),
+        Error::Unknown => {
+            Failure::new(Code::TimedOut, text).hint("retry only if it is safe to apply the request twice")
+        }
         Error::Refused(_) => Failure::new(Code::Failed, text).hint("nothing was changed; try again"),
         Error::CannotConnect(_) | Error::Disconnected | Error::Dropped => {
             Failure::new(Code::CannotConnect, text)
         }
-        Error::CrossRange => Failure::new(Code::Failed, text).hint("give them a prefix like {tag}"),
+        Error::CrossRange => {
+            Failure::new(Code::Failed, text).hint("give the keys a common prefix such as {tag}")
+        }
         Error::BadRequest(_) | Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::Protocol(_) => {
             Failure::new(Code::Failed, text)
         }

@@ -1,4 +1,5 @@
-//! `flotilla range explain` and `node explain`: why replicas are where they are, and what comes next.
+//! `flotilla range explain` and `node explain`: show the reasons for the current placement, and the next
+//! planned moves.
 
 use super::connect::{ConnectArguments, with_client};
 use super::output::{self, Align, Format, json_list, table};
@@ -11,7 +12,7 @@ use serde::Serialize;
 
 #[derive(Debug, Args)]
 pub(super) struct ExplainArguments {
-    /// The id; `ls` lists them.
+    /// The ID of the range or node, as shown by `ls`.
     #[arg(value_name = "ID")]
     id: u64,
     #[command(flatten)]
@@ -51,7 +52,7 @@ fn tell<T: Serialize>(
     })?;
     let story = explain(&cluster_state, id).ok_or_else(|| {
         Failure::new(Code::NotFound, format!("there is no {what} {id}"))
-            .hint(format!("`flotilla {what} ls` lists them"))
+            .hint(format!("run `flotilla {what} ls` to list the {what}s"))
     })?;
     let story = match output {
         Format::Json => json_list(
@@ -67,7 +68,7 @@ fn tell<T: Serialize>(
 fn range_text(story: &RangeStory) -> String {
     let leader = story
         .leader
-        .map_or("nobody".to_owned(), |node| format!("node {node}"));
+        .map_or("no node".to_owned(), |node| format!("node {node}"));
     let row = |has: &str, reason: &Reason| vec![reason.node.to_string(), has.to_owned(), reason.why.clone()];
     let homes = story.homes.iter().map(|reason| row("yes", reason));
     let others = story.others.iter().map(|reason| row("no", reason));
@@ -78,7 +79,7 @@ fn range_text(story: &RangeStory) -> String {
     ];
     [
         format!("range     {}, led by {leader}", story.range),
-        format!("replicas  {} of {} are there", story.live, story.wanted),
+        format!("replicas  {} of {} available", story.live, story.wanted),
         format!("next      {}", next(&story.next)),
         String::new(),
         table(&columns, homes.chain(others).collect()),
@@ -87,7 +88,7 @@ fn range_text(story: &RangeStory) -> String {
 }
 
 fn node_text(story: &NodeStory) -> String {
-    let beside = |count, average| format!("{count}, and {average} on the average");
+    let beside = |count, average| format!("{count} (the average is {average})");
     let mut lines = vec![
         format!("node      {}: {}", story.node, story.outlook),
         format!("replicas  {}", beside(story.replicas, story.replicas_average)),
@@ -125,6 +126,6 @@ mod tests {
             );
         }
         assert!(text.contains("next      "), "{text}");
-        assert!(node_text(&explain_node(&cluster_state, 1).expect("it is there")).contains("on the average"));
+        assert!(node_text(&explain_node(&cluster_state, 1).expect("it is there")).contains("the average is"));
     }
 }

@@ -1,4 +1,4 @@
-//! `flotilla range hot`: the ranges that are used most, as their leaders count.
+//! `flotilla range hot`: lists the busiest ranges, using the load that their leaders measure.
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Args)]
 pub(super) struct HotArguments {
-    /// How many ranges to show.
+    /// Show at most this many ranges.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// What counts as use.
+    /// Sort the ranges by this measure.
     #[arg(long, value_enum, default_value_t)]
     by: By,
-    /// How keys are written.
+    /// The encoding of keys in the table.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
@@ -28,15 +28,17 @@ pub(super) struct HotArguments {
     connection: ConnectArguments,
 }
 
-/// What counts as use.
+/// The measure of load by which ranges are sorted.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum By {
-    /// Reads and writes.
+    /// Reads and writes per second.
     #[default]
     Requests,
+    /// Reads per second.
     Reads,
+    /// Writes per second.
     Writes,
-    /// Bytes written.
+    /// Bytes written per second.
     Bytes,
 }
 
@@ -51,14 +53,14 @@ impl By {
     }
 }
 
-/// A range's use, as the node that leads it counted.
+/// A range and its load, as measured by its leader `node`.
 struct Hot {
     node: u64,
     load: LoadRow,
     range: RangeRow,
 }
 
-/// What one node answers: its id and its ranges' use, or that and why it does not.
+/// A node's ID, with either the load of the ranges that it leads or the reason why it did not respond.
 type Heard = (u64, Result<Vec<LoadRow>, String>);
 
 pub(super) fn run(arguments: &HotArguments, output: Format) -> Result<(), Failure> {
@@ -73,7 +75,7 @@ pub(super) fn run(arguments: &HotArguments, output: Format) -> Result<(), Failur
             None => Ok(()),
             Some((node, why)) => Err(Failure::new(
                 Code::NotHealthy,
-                format!("node {node} does not answer, and its ranges are not in this list: {why}"),
+                format!("node {node} does not respond, so its ranges are missing from this list: {why}"),
             )),
         }
     })
@@ -88,7 +90,7 @@ async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<RangeRow>, Vec<He
         .collect();
     let mut heard = Vec::new();
     for answer in asked {
-        heard.push(answer.await.expect("asking does not panic"));
+        heard.push(answer.await.expect("the task that queries a node does not panic"));
     }
     Ok((ranges, heard))
 }
@@ -104,7 +106,8 @@ async fn ask(connection: ConnectArguments, node: NodeRow) -> Heard {
     (node.id, loads.await.map_err(|failure| failure.message))
 }
 
-/// The ranges that are used most, first. Of two nodes that both think they lead one, the busier counts.
+/// Returns the `limit` busiest ranges, the busiest first. If two nodes both claim to lead a range, the report
+/// with the higher load is used.
 fn rank(ranges: Vec<RangeRow>, heard: &[Heard], by: By, limit: usize) -> Vec<Hot> {
     let mut busiest: BTreeMap<u64, (u64, &LoadRow)> = BTreeMap::new();
     for (node, loads) in heard {
@@ -157,15 +160,15 @@ fn render(hottest: &[Hot], key_format: KeyFormat, output: Format) -> String {
             format!("node {node}"),
             load.reads.to_string(),
             load.writes.to_string(),
-            load.written.to_string(),
-            load.bytes.map_or("?".to_owned(), |bytes| bytes.to_string()),
+            output::size(load.written),
+            load.bytes.map_or("?".to_owned(), output::size),
             load.unsplit.clone(),
         ]
     };
     table(&columns, hottest.iter().map(cells).collect())
 }
 
-/// How a range is used, and why it is not split though it should be.
+/// Returns a range's load and size as JSON, with the reason if the range should be split but is not.
 pub(super) fn load_json(load: &LoadRow) -> Value {
     json!({
         "readsPerSecond": load.reads,

@@ -1,4 +1,4 @@
-//! `flotilla init`: begins a cluster on one node.
+//! `flotilla init`: bootstraps a new cluster on one node.
 
 use super::connect::{ConnectArguments, connect, failure, runtime};
 use super::output::{self, Format, json_list};
@@ -10,11 +10,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// From one attempt to reach the node to the next.
+/// The pause between two attempts to reach the node.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long other nodes may take to say that they belong to a cluster: a first `init` does not wait for those that are not there.
+/// The timeout for asking other nodes whether they already belong to a cluster. It is short so that a first
+/// `init` does not wait for nodes that are not running.
 const GLANCE: Duration = Duration::from_millis(300);
-/// The time that a node may take to join a cluster that another node has just founded. It tries once a second.
+/// The time to wait for the node to join a cluster that another node has just bootstrapped. A node tries to
+/// join once a second.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
@@ -36,31 +38,40 @@ async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
         && let Some(member) = member_elsewhere(connection.resolve()?).await
         && !joins_soon(&node, deadline).await
     {
-        let why = format!("{member} belongs to a cluster of the same CA: two of them would have one id");
+        let why = format!(
+            "{member} already belongs to a cluster with the same CA, so a second cluster \
+             would have the same ID"
+        );
         return Err(Failure::new(Code::Conflict, why).hint(format!(
-            "start this node with --join {member}, or make a CA of its own for another cluster (`flotilla cert ca`)"
+            "start this node with --join {member}, or create a separate CA for the new cluster with \
+             `flotilla cert ca`"
         )));
     }
     let is_new = match node.init().await {
-        // A node closes its connections when it joins the cluster that another node has founded.
+        // Reconnect and retry, because a node closes its connections when it joins a cluster that another
+        // node has bootstrapped.
         Err(Error::Unknown | Error::Disconnected | Error::Dropped) if Instant::now() < deadline => {
             reach(connection, deadline).await?.init().await
         }
         answered => answered,
     };
     let is_new = is_new.map_err(failure)?;
-    // Whoever hears that the cluster begins may use it: the node becomes a member first.
+    // Wait until the node is ready, because the user may use the cluster as soon as this command reports
+    // success.
     while is_new && !is_ready(connection, deadline).await? {
         if Instant::now() >= deadline {
-            let why = "the cluster has begun, but the node is not ready yet";
-            return Err(Failure::new(Code::NotHealthy, why).hint("`flotilla status` tells when it is"));
+            let why = "the cluster was initialized, but the node is not ready yet";
+            return Err(
+                Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
+            );
         }
-        tokio::time::sleep(RETRY).await; // pace: between two looks
+        tokio::time::sleep(RETRY).await; // pace: between two polls
     }
     Ok(is_new)
 }
 
-/// Returns `true` if the node becomes a member within a moment, as one does that was started with `--join`.
+/// Returns `true` if the node joins a cluster within `JOIN_TIMEOUT` and before `deadline`, as a node started
+/// with `--join` does.
 async fn joins_soon(node: &Client, deadline: Instant) -> bool {
     let deadline = deadline.min(Instant::now() + JOIN_TIMEOUT);
     while node.status().await.is_err() {
@@ -72,7 +83,8 @@ async fn joins_soon(node: &Client, deadline: Instant) -> bool {
     true
 }
 
-/// Of the other nodes that the command line and the environment name, one that belongs to a cluster.
+/// Returns the address of another node that already belongs to a cluster, if there is one. The candidates are
+/// the endpoints in `options` and in `FLOTILLA_ENDPOINTS`.
 async fn member_elsewhere(options: ClientOptions) -> Option<String> {
     let environment = std::env::var("FLOTILLA_ENDPOINTS").unwrap_or_default();
     let named = environment.split(',').map(str::to_owned);
@@ -104,7 +116,7 @@ async fn is_ready(connection: &ConnectArguments, deadline: Instant) -> Result<bo
     Ok(status.is_ok_and(|status| status.ready))
 }
 
-/// The node may have been started a moment ago.
+/// Connects to the node. Retries until `deadline`, because the node may still be starting.
 async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Client, Failure> {
     loop {
         match connect(connection.resolve()?).await {
@@ -119,9 +131,10 @@ fn render(is_new: bool, output: Format) -> String {
     match (output, is_new) {
         (Format::Json, _) => json_list("ClusterInitList", vec![json!({ "isNew": is_new })]),
         (_, true) => {
-            "the cluster begins; other nodes join it with `flotilla start --join HOST:PORT` of this one"
+            "initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using this \
+             node's address"
                 .to_owned()
         }
-        (_, false) => "the node belongs to a cluster already: nothing was changed".to_owned(),
+        (_, false) => "the node already belongs to a cluster: nothing was changed".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Puts a question to all nodes, through the one that is connected (`admin/inquiry.rs`).
+//! Sends a query to all nodes through the connected node. The server side is in `admin/inquiry.rs`.
 
 use super::connect::{ConnectArguments, failure, with_client};
 use crate::admin::inquiry::{Question, Responses, Silence};
@@ -21,9 +21,9 @@ pub(super) async fn through<T: DeserializeOwned>(
     let older = || {
         Failure::new(
             Code::Failed,
-            "the node that answers has another version, which does not know this question",
+            "the connected node runs a different version that does not support this request",
         )
-        .hint("ask one of this version, with --endpoints")
+        .hint("use --endpoints to connect to a node with the same version as this command")
     };
     let question = serde_json::to_vec(question).expect("plain data always has a JSON form");
     match client.inquire(&question).await {
@@ -33,7 +33,8 @@ pub(super) async fn through<T: DeserializeOwned>(
     }
 }
 
-/// One answer that is not what it should be does not spoil the others.
+/// Deserializes each node's response separately, so that one malformed response does not invalidate the
+/// others.
 pub(super) fn understood<T: DeserializeOwned>(told: Responses<Value>) -> Responses<T> {
     let read = |answer: Value| serde_json::from_value(answer).map_err(|_| Silence::NotUnderstood);
     told.into_iter()
@@ -41,7 +42,8 @@ pub(super) fn understood<T: DeserializeOwned>(told: Responses<Value>) -> Respons
         .collect()
 }
 
-/// What the others said was shown: fails if some node said nothing.
+/// Returns an error that names the nodes that did not respond, if there are any. Callers print the other
+/// nodes' responses first.
 pub(super) fn complete<T>(told: &Responses<T>) -> Result<(), Failure> {
     let silent = told
         .iter()
@@ -50,7 +52,7 @@ pub(super) fn complete<T>(told: &Responses<T>) -> Result<(), Failure> {
         none if none.is_empty() => Ok(()),
         some => Err(Failure::new(
             Code::NotHealthy,
-            format!("not all nodes have answered: {some}"),
+            format!("not all nodes responded: {some}"),
         )),
     }
 }

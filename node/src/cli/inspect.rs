@@ -1,4 +1,7 @@
-//! `flotilla range show`, `range locate` and `node show`: one range or node, asked of every node that has to do with it.
+//! `flotilla range show`, `range locate` and `node show`: show the details of one range or node, or find the
+//! range of a key.
+//!
+//! The `show` commands connect to each node involved, so they print that node's own state.
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
@@ -16,10 +19,10 @@ use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
 pub(super) struct ShowArguments {
-    /// The range's id; `flotilla range ls` lists them.
+    /// The ID of the range, as shown by `flotilla range ls`.
     #[arg(value_name = "ID")]
     range: u64,
-    /// How keys are written.
+    /// The encoding of keys in the output.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
@@ -30,10 +33,10 @@ pub(super) struct ShowArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct LocateArguments {
-    /// Keys; they need not exist.
+    /// The keys to locate. They do not have to exist.
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
-    /// How keys are written, here and in the table.
+    /// The encoding of keys in the arguments and the table.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
@@ -42,10 +45,10 @@ pub(super) struct LocateArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct NodeShowArguments {
-    /// The node's id; `flotilla node ls` lists them.
+    /// The ID of the node, as shown by `flotilla node ls`.
     #[arg(value_name = "ID")]
     node: u64,
-    /// How keys are written.
+    /// The encoding of keys in the output.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
@@ -54,14 +57,15 @@ pub(super) struct NodeShowArguments {
     connection: ConnectArguments,
 }
 
-/// A member of a range, as seen from its own node.
+/// The state of one member of a range, as reported by the node that hosts it.
 struct Seen {
     node: u64,
-    /// How the range's last audit ended, as this member saw it.
+    /// The result of the range's latest audit, as seen by this member.
     audit: Option<AuditRow>,
-    /// None: the node has no replica of it. Err: the node does not answer.
+    /// The replica's state. It is `Ok(None)` if the node has no replica of the range, and `Err` if the node
+    /// did not respond.
     replica: Result<Option<ReplicaRow>, String>,
-    /// How it is used, if this node leads it.
+    /// The range's load, if this node is its leader.
     load: Option<LoadRow>,
 }
 
@@ -81,7 +85,8 @@ pub(super) fn show(arguments: &ShowArguments, output: Format) -> Result<(), Fail
     })
 }
 
-/// Asks some node for the range, and then each of its nodes for its replica, all at once.
+/// Fetches the range from the connected node, and then fetches the state of each replica from its own node,
+/// concurrently. Also returns the range's freeze, if it is frozen for a merge.
 async fn look(
     connection: &ConnectArguments,
     id: u64,
@@ -90,14 +95,15 @@ async fn look(
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
     let range = ranges.into_iter().find(|range| range.id == id);
     let range = range.ok_or_else(|| {
-        Failure::new(Code::NotFound, format!("there is no range {id}")).hint("`flotilla range ls` lists them")
+        Failure::new(Code::NotFound, format!("there is no range {id}"))
+            .hint("run `flotilla range ls` to list the ranges")
     })?;
     let members = nodes.iter().filter(|node| range.homes().contains(&node.id));
     let looks = members.map(|node| tokio::spawn(look_at(connection.clone(), node.clone(), id)));
     let (looks, mut seen) = (looks.collect::<Vec<_>>(), Vec::new());
     let frozen = StuckReplicas::ask(&client).await.freeze_of(id, range.generation);
     for look in looks {
-        seen.push(look.await.expect("looking does not panic"));
+        seen.push(look.await.expect("the task that queries a node does not panic"));
     }
     Ok((range, seen, frozen))
 }
@@ -152,7 +158,7 @@ fn render_range(
     lines.extend(frozen.map(|frozen| {
         let age = meta::age(now.saturating_sub(frozen.frozen_ms), now);
         format!(
-            "frozen      into range {}, since {age} ago: it serves no key",
+            "frozen      for a merge into range {}, which began {age} ago; the range serves no requests",
             frozen.into
         )
     }));
@@ -161,8 +167,8 @@ fn render_range(
     lines.push(render_replicas(seen, leader));
     lines.extend(seen.iter().filter(|seen| is_barred(seen)).map(|seen| {
         format!(
-            "\nThe replica on node {} is barred: its state differed from that of most others. It serves nothing; \
-             docs/operations.md says what to do.",
+            "\nThe replica on node {} is quarantined (barred) because its state differed from the \
+             majority's. It serves no requests. See docs/operating/audits.md.",
             seen.node
         )
     }));
@@ -170,9 +176,7 @@ fn render_range(
 }
 
 fn load_lines(load: &LoadRow) -> String {
-    let size = load
-        .bytes
-        .map_or("is being counted".to_owned(), |bytes| format!("{bytes} bytes"));
+    let size = load.bytes.map_or("still being measured".to_owned(), output::size);
     let mut lines = format!(
         "size        {size}\nuse         {} reads/s, {} writes/s",
         load.reads, load.writes
@@ -188,7 +192,7 @@ fn is_barred(seen: &Seen) -> bool {
     audit.is_some_and(|audit| audit.verdict == AuditVerdict::Barred)
 }
 
-/// The last one that any member saw end.
+/// Describes the latest audit that any member has completed, ignoring the verdicts of quarantined replicas.
 fn audit_line(seen: &[Seen], now: u64) -> String {
     let audits = seen.iter().filter_map(|seen| seen.audit);
     let others = audits.filter(|audit| audit.verdict != AuditVerdict::Barred);
@@ -196,8 +200,8 @@ fn audit_line(seen: &[Seen], now: u64) -> String {
         None => "none since the nodes started".to_owned(),
         Some(audit) => {
             let found = match audit.verdict {
-                AuditVerdict::Unclear => "the replicas differ, and nobody knows which is right",
-                _ => "most replicas have the same state",
+                AuditVerdict::Unclear => "the replicas differ, and no majority has the same state",
+                _ => "a majority of the replicas has the same state",
             };
             format!("{} ago: {found}", meta::age(audit.at, now))
         }
@@ -213,7 +217,7 @@ fn leader_line(range: &RangeRow, leader: Option<&ReplicaRow>) -> String {
     match (range.leader, leader.and_then(|leader| leader.quorum_silent_ms)) {
         (None, _) => "none".to_owned(),
         (Some(node), None) => format!("node {node}"),
-        (Some(node), Some(silent)) => format!("node {node}, which heard a quorum {silent} ms ago"),
+        (Some(node), Some(silent)) => format!("node {node}, last contact with a quorum {silent} ms ago"),
     }
 }
 
@@ -268,7 +272,7 @@ fn absent(node: u64, why: &str) -> Vec<String> {
     cells
 }
 
-/// What a replica is by its own membership.
+/// Returns the VOTES cell of a replica, according to the membership that the replica itself knows.
 fn votes(replica: &ReplicaRow) -> &'static str {
     let own = replica.members.iter().find(|member| member.replica == replica.id);
     match own.map(|own| (own.votes, own.votes_outgoing)) {
@@ -347,15 +351,15 @@ pub(super) fn locate(arguments: &LocateArguments, output: Format) -> Result<(), 
         Some((key, _)) => Err(Failure::new(
             Code::NotHealthy,
             format!(
-                "no range that this node knows holds {}",
+                "the connected node knows no range that holds {}",
                 arguments.key_format.show(key)
             ),
         )
-        .hint("`flotilla range check` asks all nodes")),
+        .hint("run `flotilla range check` to compare the ranges of all nodes")),
     }
 }
 
-/// The range that holds a key; `ranges` are in key order.
+/// Returns the range that holds `key`, if there is one. `ranges` must be in key order.
 fn holder<'a>(ranges: &'a [RangeRow], key: &[u8]) -> Option<&'a RangeRow> {
     let after = ranges.partition_point(|range| &range.start[..] <= key);
     let range = &ranges[after.checked_sub(1)?];
@@ -398,13 +402,13 @@ pub(super) fn show_node(arguments: &NodeShowArguments, output: Format) -> Result
             Ok(_) => Ok(()),
             Err(why) => Err(Failure::new(
                 Code::NotHealthy,
-                format!("node {} does not answer: {why}", arguments.node),
+                format!("node {} does not respond: {why}", arguments.node),
             )),
         }
     })
 }
 
-/// A node, as another one sees it and, if it answers, as it sees itself.
+/// The data for `node show`: the connected node's view of a node and, if that node responds, its own status.
 struct Looked {
     row: NodeRow,
     ranges: Vec<RangeRow>,
@@ -416,7 +420,8 @@ async fn look_at_node(connection: &ConnectArguments, id: u64) -> Result<Looked, 
     let nodes = client.nodes().await.map_err(failure)?;
     let row = nodes.into_iter().find(|node| node.id == id);
     let row = row.ok_or_else(|| {
-        Failure::new(Code::NotFound, format!("there is no node {id}")).hint("`flotilla node ls` lists them")
+        Failure::new(Code::NotFound, format!("there is no node {id}"))
+            .hint("run `flotilla node ls` to list the nodes")
     })?;
     let own = ask_itself(connection, &row).await;
     let ranges = match &own {
@@ -467,7 +472,7 @@ fn render_node(looked: &Looked, key_format: KeyFormat, output: Format) -> String
             own.version, own.uptime_seconds
         ));
     }
-    lines.push(format!("replicas  {}, of which {leads} lead", ranges.len()));
+    lines.push(format!("replicas  {}, {leads} as leader", ranges.len()));
     lines.extend([String::new(), render_ranges(ranges, key_format, output)]);
     lines.join("\n")
 }

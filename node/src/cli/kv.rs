@@ -1,8 +1,9 @@
-//! `flotilla kv`: get, put, del, scan, cas.
+//! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan` and `cas`.
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
 use crate::exit::{Code, Failure};
+use crate::placement::words::counted;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use flotilla_client::{Client, Condition, Found, Swapped};
@@ -11,57 +12,67 @@ use std::io::{IsTerminal, Read};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum KvCommand {
-    /// Print the value of a key; exit code 3 if there is none.
+    /// Print the value of a key.
+    ///
+    /// Exits with code 3 if the key does not exist.
     Get {
-        /// The key.
+        /// The key to read.
         key: String,
-        /// Write exactly the value's bytes, as into a file or pipe, to a terminal, too.
+        /// Print the exact bytes of the value, even to a terminal.
+        ///
+        /// This is the default for files and pipes, unless you ask for JSON or hex.
         #[arg(long)]
         raw: bool,
         #[command(flatten)]
         shared: Shared,
     },
-    /// Write a key.
+    /// Set the value of a key.
     Put {
-        /// The key.
+        /// The key to write.
         key: String,
-        /// Its new value; `-` reads all of stdin.
+        /// The new value, or `-` to read it from standard input.
         value: String,
         #[command(flatten)]
         shared: Shared,
     },
-    /// Remove keys, each by itself.
+    /// Delete keys.
+    ///
+    /// The keys are deleted one at a time, not atomically.
     Del {
-        /// The keys.
+        /// The keys to delete.
         #[arg(required = true)]
         keys: Vec<String>,
         #[command(flatten)]
         shared: Shared,
     },
-    /// List keys and values in key order; says so if there are more than --limit.
+    /// List keys and their values in key order.
+    ///
+    /// If --limit cuts the list short, the command reports the next key.
     Scan {
         #[command(flatten)]
         span: Span,
-        /// Most keys to list.
+        /// List at most N keys.
         #[arg(long, default_value_t = 1000, value_name = "N")]
         limit: usize,
-        /// List all keys, however many there are.
+        /// List all keys, without a limit.
         #[arg(long, conflicts_with = "limit")]
         all: bool,
-        /// Leave the values out.
+        /// Omit the values.
         #[arg(long)]
         keys_only: bool,
         #[command(flatten)]
         shared: Shared,
     },
-    /// Write or delete a key if it is as expected; exit code 4 if it is not.
+    /// Write or delete a key only if a condition holds (compare-and-swap).
+    ///
+    /// Exits with code 4 if the condition does not hold.
     Cas {
-        /// The key.
+        /// The key to write or delete.
         key: String,
-        /// Its new value; `-` reads all of stdin.
+        /// The new value, or `-` to read it from standard input.
         #[arg(required_unless_present = "delete", conflicts_with = "delete")]
         value: Option<String>,
-        /// Delete the key instead.
+        /// Delete the key instead of writing it.
         #[arg(long)]
         delete: bool,
         #[command(flatten)]
@@ -71,42 +82,42 @@ pub(super) enum KvCommand {
     },
 }
 
-/// Flags of every `kv` command.
+/// The flags shared by all `kv` commands.
 #[derive(Debug, Args)]
 pub(super) struct Shared {
-    /// How keys and values are written in arguments and tables.
+    /// The encoding of keys and values in arguments and tables.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,
 }
 
-/// The keys of a scan.
+/// The interval of keys that a scan covers.
 #[derive(Debug, Args)]
 pub(super) struct Span {
-    /// First key [default: the first there is].
+    /// Start at this key, inclusive [default: the first there is].
     start: Option<String>,
-    /// First key after the last [default: to the end].
+    /// Stop before this key [default: to the end].
     end: Option<String>,
-    /// Only keys that begin with this.
+    /// List only the keys that start with this prefix.
     #[arg(long, conflicts_with_all = ["start", "end"])]
     prefix: Option<String>,
 }
 
-/// What `cas` demands.
+/// The condition of `kv cas`.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct Expected {
-    /// The key does not exist.
+    /// Require that the key does not exist.
     #[arg(long)]
     absent: bool,
-    /// The key exists.
+    /// Require that the key exists.
     #[arg(long)]
     present: bool,
-    /// The key has this version (`kv get -o json` shows it).
+    /// Require that the key has this version, as shown by `kv get -o json`.
     #[arg(long, value_name = "N")]
     version: Option<u64>,
-    /// The key has this value.
+    /// Require that the key has this value.
     #[arg(long = "value-is", value_name = "VALUE")]
     value_is: Option<String>,
 }
@@ -161,7 +172,7 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
 
 impl Shared {
     fn key(&self, text: &str) -> Result<Vec<u8>, Failure> {
-        let hint = "--key-format utf8 takes the text as it is";
+        let hint = "use --key-format utf8 to pass the text literally";
         self.key_format
             .read(text)
             .map_err(|problem| Failure::new(Code::Usage, problem).hint(hint))
@@ -191,7 +202,7 @@ impl Span {
     }
 }
 
-/// The first key after all that begin with `prefix`; None: there is none.
+/// Returns the smallest key that is greater than every key with `prefix`, or `None` if there is no such key.
 fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut end = prefix[..=last].to_vec();
@@ -212,7 +223,8 @@ fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Fai
     match output {
         _ if raw => output::write(&found.value),
         Format::Json => output::print(&render_found(key, &found)),
-        // Arbitrary bytes could reprogram a terminal; anything else gets them as they are.
+        // Encode the value for a terminal, because arbitrary bytes could contain control sequences. Files and
+        // pipes get the raw bytes unless hex was requested.
         Format::Table | Format::Wide if std::io::stdout().is_terminal() => {
             output::print(&shared.key_format.show(&found.value))
         }
@@ -254,17 +266,18 @@ fn del(keys: &[Vec<u8>], shared: &Shared, output: Format) -> Result<(), Failure>
     Ok(())
 }
 
-/// A failure that came when some of the keys were done already.
+/// Replaces the hint of `failure` with the progress of `kv del`, if `done` of the `keys` were already
+/// deleted.
 fn after_some(failure: Failure, done: usize, keys: usize) -> Failure {
     if done == 0 {
         return failure;
     }
     failure.hint(format!(
-        "the first {done} of {keys} keys are deleted; to repeat the command does no harm to them"
+        "deleted the first {done} of {keys} keys; it is safe to repeat the command"
     ))
 }
 
-/// Which keys were changed.
+/// Renders the result of a write: a count in a table, or whether each key was changed in JSON.
 fn render_changes(verb: &str, changes: &[(Vec<u8>, bool)], output: Format) -> String {
     match output {
         Format::Table | Format::Wide => {
@@ -278,7 +291,7 @@ fn render_changes(verb: &str, changes: &[(Vec<u8>, bool)], output: Format) -> St
     }
 }
 
-/// What a scan lists.
+/// The parameters of a scan.
 struct What {
     bounds: (Vec<u8>, Option<Vec<u8>>),
     limit: usize,
@@ -287,7 +300,8 @@ struct What {
 
 type Row = (Bytes, Option<Bytes>);
 
-/// Hands over page after page. Returns the first key that the limit left out, if there is one.
+/// Scans the keys and passes each page to `take`. Returns the first key that the limit excluded, if there is
+/// one.
 async fn scan(client: &Client, what: &What, mut take: impl FnMut(&[Row])) -> Result<Option<Bytes>, Failure> {
     const PAGE: usize = 1000;
     let (start, end) = &what.bounds;
@@ -295,7 +309,7 @@ async fn scan(client: &Client, what: &What, mut take: impl FnMut(&[Row])) -> Res
     while let Some(from) = next.take()
         && output::ended().is_none()
     {
-        // One more than wanted: whether the limit leaves anything out is not known otherwise.
+        // Request one extra row to find out whether the limit excludes any keys.
         let limit = left.saturating_add(1).min(PAGE) as u32;
         let page = client.scan(&from, end.as_deref(), limit, what.values).await;
         let page = page.map_err(failure)?;
@@ -310,12 +324,13 @@ async fn scan(client: &Client, what: &What, mut take: impl FnMut(&[Row])) -> Res
     Ok(None)
 }
 
-/// What is said on stderr of a list that the limit cut.
+/// Returns the note for stderr that says that the limit cut the list short.
 fn more(limit: usize, next: &str) -> String {
-    format!("only {limit} keys are listed, the next one is {next}: --all lists all, --limit N more of them")
+    let listed = counted(limit, "key");
+    format!("listed only {listed}; the next key is {next}. Use --all to list all keys, or raise --limit")
 }
 
-/// The text of a scan, page by page: all keys of a cluster need not fit into memory.
+/// A renderer for the output of a scan. It works page by page because a cluster's keys may not fit in memory.
 struct List {
     values: bool,
     key_format: KeyFormat,
@@ -356,7 +371,7 @@ impl List {
         }
     }
 
-    /// Columns are as wide as the rows of their page need.
+    /// Renders one page as a table. The column widths depend only on the rows of that page.
     fn table(&self, rows: &[Row]) -> String {
         let columns = [("KEY", Align::Left), ("VALUE", Align::Left)];
         let shown = if self.values { 2 } else { 1 };
@@ -368,7 +383,7 @@ impl List {
         table(&columns[..shown], rows.iter().map(cells).collect())
     }
 
-    /// What comes after the last page.
+    /// Returns the text that follows the last page, which closes the document if the output is JSON.
     fn end(&self, next: Option<&[u8]>) -> String {
         let next = next.map(|key| format!(r#","next":{}"#, json_bytes(key)));
         match self.output {
@@ -430,7 +445,7 @@ fn mismatch(found: Option<u64>) -> Failure {
         Some(version) => format!("the key is not as expected: it has version {version}"),
         None => "the key is not as expected: it does not exist".to_string(),
     };
-    Failure::new(Code::Conflict, message).hint("nothing was changed; read it and decide again")
+    Failure::new(Code::Conflict, message).hint("nothing was changed; read the key again before you retry")
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! `flotilla meta status` and `meta members`: the group that knows the nodes and ranges. Also how other commands ask it.
+//! `flotilla meta status` and `meta members`: show the meta group, which stores the cluster's nodes and
+//! ranges.
+//!
+//! Other commands also use this module to query the meta group.
 
 use super::connect::{ConnectArguments, connect_to, failure, with_client};
 use super::output::{self, Align, Format, json_list, table};
@@ -13,20 +16,23 @@ use multiraft::GroupId;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The time for which `meta members` waits for a leader before it checks whether the group can elect one at all.
+/// The time that `meta members` waits for a leader before it checks whether the group has the majority to
+/// elect one.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MetaCommand {
-    /// Show what the group knows, and its last decisions.
+    /// Show a summary of the meta group's state, and its latest decisions.
     Status(StatusArguments),
-    /// List the group's own replicas; exit code 5 if it has no leader.
+    /// List the replicas of the meta group.
+    ///
+    /// Exits with code 5 if the group has no leader.
     Members(MembersArguments),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct StatusArguments {
-    /// How many of the last decisions to show.
+    /// Show the latest N decisions.
     #[arg(long, default_value_t = 10, value_name = "N")]
     decisions: u32,
     #[command(flatten)]
@@ -60,11 +66,11 @@ pub(super) fn run(command: &MetaCommand, output: Format) -> Result<(), Failure> 
     }
 }
 
-/// Prints the members as the leader knows them. Without a leader it prints them as a replica knows them, and
-/// then fails with the nodes that are missing.
+/// Prints the meta group's members as its leader knows them. If there is no leader, prints one replica's view
+/// and returns an error that names the unreachable nodes.
 async fn show_members(client: &Client, connection: &ConnectArguments, output: Format) -> Result<(), Failure> {
     let lost_majority = async {
-        tokio::time::sleep(ELECTION_TIMEOUT).await; // pace: a leader normally answers before this
+        tokio::time::sleep(ELECTION_TIMEOUT).await; // pace: a leader normally responds sooner
         match LocalMembers::read(client, connection).await {
             Some(local) if !local.has_majority() => local,
             _ => std::future::pending().await,
@@ -94,7 +100,7 @@ struct MetaMember {
     leads: bool,
 }
 
-/// The meta group's members according to one of its replicas, which needs no leader to answer.
+/// The meta group's members according to one of its replicas. A replica can report them without a leader.
 struct LocalMembers {
     members: Vec<MetaMember>,
     voters: usize,
@@ -103,7 +109,8 @@ struct LocalMembers {
 }
 
 impl LocalMembers {
-    /// Asks the connected node, and then the other live nodes, until one has a replica of the group.
+    /// Reads the members from the connected node or, failing that, from the first live node that has a
+    /// replica of the meta group. Returns `None` if no node reports any.
     async fn read(client: &Client, connection: &ConnectArguments) -> Option<LocalMembers> {
         let members_on = async |client: &Client| {
             let replica = client.replica(GroupId::META.0).await.ok()??;
@@ -148,12 +155,12 @@ impl LocalMembers {
     }
 
     fn failure(&self) -> Failure {
-        let mut why = "no leader of the meta group answers, so this list may be out of date".to_owned();
+        let mut why = "no leader of the meta group responds, so this list may be out of date".to_owned();
         if !self.unreachable.is_empty() {
             why += &format!("; {} cannot be reached", named("node", &self.unreachable));
         }
         let hint = match self.has_majority() {
-            true => "try again in a few seconds; `flotilla status` shows what is missing".to_owned(),
+            true => "try again in a few seconds, or run `flotilla status` to see what is wrong".to_owned(),
             false => format!(
                 "the group needs {} of its {}: start the missing nodes, or use `flotilla debug recover` if they are lost",
                 self.voters / 2 + 1,
@@ -169,14 +176,14 @@ async fn overview(client: &Client, journal: u32) -> Result<Overview, Failure> {
         Answer::Overview(overview) if overview.summary.founded => Ok(*overview),
         Answer::Overview(_) => Err(Failure::new(
             Code::NotHealthy,
-            "the meta group was not told of any node yet",
+            "no node has registered with the meta group yet",
         )
-        .hint("it takes a moment after the first start; try again")),
+        .hint("this takes a moment after the first start; try again")),
         _ => Err(not_understood()),
     }
 }
 
-/// Asks the meta group through the node that the client is connected to.
+/// Sends `query` to the meta group through the connected node, and returns the response.
 pub(super) async fn ask(client: &Client, query: &Query) -> Result<Answer, Failure> {
     let answer = client.meta(&query.encode()).await.map_err(failure)?;
     match Answer::decode(&answer) {
@@ -187,17 +194,18 @@ pub(super) async fn ask(client: &Client, query: &Query) -> Result<Answer, Failur
 }
 
 pub(super) fn not_understood() -> Failure {
-    Failure::new(Code::Failed, "the meta group's answer is not understood")
+    Failure::new(Code::Failed, "cannot decode the response of the meta group")
         .hint("use the version of flotilla that runs on the nodes")
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How long ago something was; none if the clocks differ.
+/// Formats the time from `when` to `now`, both in milliseconds, such as `90s` or `3h`. Returns `0s` if `when`
+/// is later, which happens if clocks differ.
 pub(super) fn age(when: u64, now: u64) -> String {
     let seconds = Duration::from_millis(now.saturating_sub(when)).as_secs();
     match seconds {
@@ -218,9 +226,9 @@ fn render_status(overview: &Overview, now: u64, output: Format) -> String {
                 .filter(|node| node.state == NodeState::Joined);
             let mut text = [
                 format!("leader    {}", leader(overview.meta.as_ref())),
-                format!("nodes     {} of {} have joined", joined.count(), summary.nodes),
+                format!("nodes     {} of {} joined", joined.count(), summary.nodes),
                 format!("ranges    {}", summary.ranges),
-                format!("ops       {} under way", summary.operations),
+                format!("ops       {} running", summary.operations),
                 format!("next id   {}", summary.next_id),
             ]
             .join("\n");
@@ -241,7 +249,7 @@ fn leader(meta: Option<&KnownRange>) -> String {
     }
 }
 
-/// The newest decision first.
+/// Renders the meta group's journal of decisions as a table, the newest first.
 fn decisions(overview: &Overview, now: u64) -> String {
     let columns = [
         ("AGE", Align::Right),

@@ -1,5 +1,10 @@
-//! The command line: parses arguments, runs one command, prints its result on stdout and its error on stderr, and
-//! turns both into an exit code. What a command does to the cluster is the client's and the server's business.
+//! The `flotilla` command line.
+//!
+//! This module parses the arguments and runs one command. It prints the result on stdout or the error on
+//! stderr, and returns the exit code. The work on the cluster is done by the client library and the server.
+//!
+//! The doc comments of the clap types are the help text. The first paragraph is the short help (`-h`). The
+//! manual pages, the shell completions and docs/reference/cli.md are generated from the same declarations.
 
 mod balance;
 mod bench;
@@ -46,9 +51,9 @@ use std::process::ExitCode;
 /// A sharded, strongly consistent key-value store.
 #[derive(Debug, Parser)]
 #[command(name = "flotilla", version, max_term_width = 110)]
-#[command(after_help = "Start here: flotilla dev")]
+#[command(after_help = "To try Flotilla on this machine, run `flotilla dev`.")]
 struct Arguments {
-    /// How results and errors are printed.
+    /// The format of results and errors.
     #[arg(
         short,
         long,
@@ -64,51 +69,56 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a whole cluster in this process, for development.
+    /// Run a whole cluster in one process, for development.
     Dev(start::DevArguments),
-    /// Run one node.
+    /// Run one node of a cluster.
     Start(start::StartArguments),
-    /// Begin a cluster on a node that waits for it; other nodes then join it.
+    /// Initialize a new cluster on a running node.
+    ///
+    /// Run this once, on a node that does not belong to a cluster yet. The other nodes then join with
+    /// `flotilla start --join`.
     Init(init::InitArguments),
-    /// Make certificates.
+    /// Create certificates for a cluster, its nodes and its clients.
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Show the cluster in one screen; exit code 5 if it is not healthy.
+    /// Show the health of the cluster.
+    ///
+    /// Exits with code 5 if the cluster is not healthy.
     Status(status::StatusArguments),
-    /// Show the slow requests of all nodes, and where their time went.
+    /// List the slow requests of all nodes, with the time spent in each stage.
     Slow(slow::SlowArguments),
-    /// Show the hottest keys, tags and clients.
+    /// Show the keys, tags and clients with the most requests.
     Top(top::TopArguments),
-    /// Look at ranges, split them, and move their replicas.
+    /// Inspect, split and merge ranges, and move their replicas.
     #[command(subcommand)]
     Range(cluster::RangeCommand),
-    /// Look at nodes, stop them for a while, and take them out.
+    /// Inspect, drain, label and remove nodes.
     #[command(subcommand)]
     Node(cluster::NodeCommand),
-    /// Look at how replicas are placed, and say how they should be.
+    /// Inspect and configure the placement of replicas.
     #[command(subcommand)]
     Balance(balance::BalanceCommand),
-    /// Look at the group that knows the nodes and ranges.
+    /// Inspect the meta group, which stores the cluster's nodes and ranges.
     #[command(subcommand)]
     Meta(meta::MetaCommand),
-    /// Look at changes of the cluster that are under way and at past ones, and cancel them.
+    /// List, wait for and cancel operations, such as replica moves.
     #[command(subcommand)]
     Ops(ops::OpsCommand),
     /// Read and write keys.
     #[command(subcommand)]
     Kv(kv::KvCommand),
-    /// Look into the files of stopped nodes.
+    /// Inspect the files of stopped nodes, and recover from a lost majority.
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Measure how fast a cluster serves requests.
+    /// Measure the throughput and latency of a cluster.
     Bench(bench::BenchArguments),
-    /// Print a shell's completions for this command line.
+    /// Print a shell completion script.
     Completions(shell::CompletionArguments),
-    /// Print the manual page, or write those of all commands.
+    /// Print the main manual page, or write the pages of all commands.
     Man(shell::ManArguments),
 }
 
-/// Runs the process's command line.
+/// Runs the command given by the process's arguments, and returns its exit code.
 pub fn main() -> ExitCode {
     abort_on_panic();
     let ended = run(std::env::args_os());
@@ -116,7 +126,8 @@ pub fn main() -> ExitCode {
     ended
 }
 
-/// A broken invariant must stop the node, whichever thread found it; the quorum serves on.
+/// Makes a panic on any thread end the process. A node must not run on with a broken invariant, and the
+/// remaining majority keeps serving.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -125,7 +136,7 @@ fn abort_on_panic() {
         }
         if let Some(place) = panic.location().filter(|place| is_in_redb(place.file())) {
             let message = format!(
-                "the store is damaged (redb cannot make sense of a page, {}:{}); do not restart this node: move \
+                "the store is damaged (redb cannot decode a page, {}:{}); do not restart this node: move \
                  its data directory away and let the cluster replace it",
                 place.file(),
                 place.line()
@@ -136,8 +147,8 @@ fn abort_on_panic() {
     }));
 }
 
-/// Whether a source file is redb's, from a registry (`redb-4.6.0/src`) or vendored (`redb/src`). redb trusts its pages
-/// and panics on some that are damaged.
+/// Returns `true` if `file` is a source file of redb, from a registry (`redb-4.6.0/src`) or vendored
+/// (`redb/src`). redb trusts its pages and panics on some damaged ones, so such a panic indicates corruption.
 fn is_in_redb(file: &str) -> bool {
     let mut parts = file.split(['/', '\\']);
     parts.any(|part| part == "redb" || part.strip_prefix("redb-").is_some_and(is_version))
@@ -157,7 +168,7 @@ fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             return failure.exit_code();
         }
         Err(error) => {
-            // Help and version are no errors, and clap knows where each is printed.
+            // clap also returns help and version output as errors, and prints each kind on the right stream.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(Code::Usage as u8));
         }
@@ -179,7 +190,7 @@ fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error
     Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
-/// A variable without a value counts as not set, as it does in the table of options.
+/// Makes `command` and its subcommands treat blank environment variables as unset, as the node's options do.
 fn without_blanks(command: clap::Command) -> clap::Command {
     let is_blank = |arg: &Arg| {
         let value = arg.get_env().and_then(std::env::var_os);
@@ -192,7 +203,8 @@ fn without_blanks(command: clap::Command) -> clap::Command {
     command.mut_subcommands(without_blanks)
 }
 
-/// Whether errors are to be JSON, on a command line that makes no sense otherwise.
+/// Returns `true` if JSON output was requested. Inspects the raw words, because it is called when parsing has
+/// failed.
 fn wants_json(words: &[OsString]) -> bool {
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let in_one = ["-ojson", "-o=json", "--output=json"];
@@ -206,13 +218,17 @@ fn wants_json(words: &[OsString]) -> bool {
     said || !is_other && std::env::var("FLOTILLA_OUTPUT").is_ok_and(|format| format == "json")
 }
 
-/// What clap says, as a failure. The message begins as it does on a terminal: scripts look for that.
+/// Converts a clap error into a usage failure. The message keeps clap's `error:` prefix because scripts match
+/// it.
 fn misused(error: &clap::Error) -> Failure {
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        return Failure::new(Code::Usage, "error: a command is missing").hint("--help lists them");
+        return Failure::new(Code::Usage, "error: a command is missing")
+            .hint("use --help to list the commands");
     }
     let text = error.to_string();
-    let (message, hint) = text.split_once("\n\n").unwrap_or((&text, "--help says more"));
+    let (message, hint) = text
+        .split_once("\n\n")
+        .unwrap_or((&text, "use --help for more information"));
     Failure::new(Code::Usage, message.trim()).hint(hint.trim())
 }
 
@@ -241,5 +257,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
     }
 }
 
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

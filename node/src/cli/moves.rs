@@ -1,4 +1,5 @@
-//! `flotilla range add-replica`, `remove-replica`, `move-replica`, `transfer-leader` and `merge`.
+//! The commands that start an operation on one range: `flotilla range add-replica`, `remove-replica`,
+//! `move-replica`, `transfer-leader` and `merge`.
 
 use super::connect::with_client;
 use super::ops;
@@ -12,17 +13,17 @@ use flotilla_client::Client;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MoveCommand {
-    /// Give a range a replica that it lacks.
+    /// Add a replica to a range that has too few.
     AddReplica {
-        /// On this node [default: the best one].
+        /// Add the replica on this node [default: the best one].
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
         #[command(flatten)]
         range: MoveArguments,
     },
-    /// Take a replica away from a range.
+    /// Remove a replica from a range.
     RemoveReplica {
-        /// The one on this node.
+        /// Remove the replica on this node.
         #[arg(long, value_name = "ID")]
         node: u64,
         #[command(flatten)]
@@ -30,10 +31,10 @@ pub(super) enum MoveCommand {
     },
     /// Move a replica of a range to another node.
     MoveReplica {
-        /// The one on this node.
+        /// Move the replica that is on this node.
         #[arg(long, value_name = "ID")]
         from: u64,
-        /// To this node [default: the best one].
+        /// Move the replica to this node [default: the best one].
         #[arg(long, value_name = "ID")]
         to: Option<u64>,
         #[command(flatten)]
@@ -44,9 +45,9 @@ pub(super) enum MoveCommand {
         #[command(flatten)]
         range: MoveArguments,
     },
-    /// Let another replica of a range lead it.
+    /// Transfer the leadership of a range to another replica.
     TransferLeader {
-        /// The one on this node [default: the one that leads the fewest ranges].
+        /// Transfer leadership to this node [default: the one that leads the fewest ranges].
         #[arg(long, value_name = "ID")]
         to: Option<u64>,
         #[command(flatten)]
@@ -56,10 +57,10 @@ pub(super) enum MoveCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct MoveArguments {
-    /// The range's id; `flotilla range ls` lists them.
+    /// The ID of the range, as shown by `flotilla range ls`.
     #[arg(value_name = "ID")]
     range: u64,
-    /// Only if the range is still of this generation.
+    /// Proceed only if the range still has this generation.
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     #[command(flatten)]
@@ -112,7 +113,8 @@ async fn begin(
         Ok((operation.state != OperationState::Running).then_some(operation))
     };
     let what = format!("operation {id}");
-    let hint = format!("`flotilla ops wait {id}` waits again, `flotilla ops cancel {id}` gives it up");
+    let hint =
+        format!("run `flotilla ops wait {id}` to keep waiting, or `flotilla ops cancel {id}` to cancel it");
     let ended = arguments.wait.until(&what, hint, ops::LOOK, look).await?;
     ops::check(&ended)?;
     given.show_end(

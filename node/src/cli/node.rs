@@ -1,4 +1,5 @@
-//! `flotilla node drain`, `undrain`, `decommission`, `replace` and `label`.
+//! The commands that change a node's membership or labels: `flotilla node drain`, `undrain`, `decommission`,
+//! `replace` and `label`.
 
 use super::connect::with_client;
 use super::order::{self, OrderArguments, WaitArguments};
@@ -16,30 +17,34 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-/// How often whoever waits looks what is left: every node is asked for that.
+/// The interval at which `--wait` polls for progress.
 const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeOrderCommand {
     /// Transfer all leadership away from a node so that it can be stopped for maintenance.
     Drain {
-        /// Announce maintenance: do not replace the node for this long, and then end the drain.
+        /// Announce maintenance of this duration.
+        ///
+        /// The cluster does not replace the node during that time, and ends the drain afterwards.
         #[arg(long = "for", value_name = "DURATION", value_parser = values::some_time)]
         maintenance: Option<Duration>,
         #[command(flatten)]
         arguments: PatientArguments,
     },
-    /// End a node's drain and its announced maintenance, so that it leads ranges again.
+    /// End a node's drain and maintenance, so that it can lead ranges again.
     Undrain(NodeArguments),
     /// Move all replicas off a node, and remove it from the cluster permanently.
     Decommission {
-        /// Keep the node, and cancel the moves away from it.
+        /// Cancel the decommissioning and the moves off the node, and keep the node.
         #[arg(long, conflicts_with = "wait")]
         cancel: bool,
         #[command(flatten)]
         arguments: PatientArguments,
     },
-    /// Remove a node that is down permanently, without waiting until it counts as lost.
+    /// Permanently remove a node that is down, without waiting until it counts as lost.
+    ///
+    /// The cluster recreates the node's replicas on other nodes. A replaced node can never rejoin.
     Replace {
         /// Do not ask for confirmation if the node was seen recently.
         #[arg(long, short)]
@@ -47,19 +52,21 @@ pub(super) enum NodeOrderCommand {
         #[command(flatten)]
         arguments: PatientArguments,
     },
-    /// Set labels of a node. They override the labels in its configuration.
+    /// Set or remove labels of a node.
+    ///
+    /// These labels override the labels in the node's configuration.
     Label {
         #[command(flatten)]
         arguments: NodeArguments,
         /// Labels to set (`NAME=VALUE`) or remove (`NAME-`).
-        #[arg(required = true, value_name = "NAME=VALUE|NAME-", value_parser = labels)]
+        #[arg(required = true, value_name = "NAME=VALUE|NAME-", value_parser = labels, help_heading = None::<&'static str>)]
         labels: Vec<Labels>,
     },
 }
 
 #[derive(Debug, Args)]
 pub(super) struct NodeArguments {
-    /// The node's id; `flotilla node ls` lists them.
+    /// The ID of the node, as shown by `flotilla node ls`.
     #[arg(value_name = "ID")]
     node: u64,
     #[command(flatten)]
@@ -74,10 +81,10 @@ pub(super) struct PatientArguments {
     wait: WaitArguments,
 }
 
-/// Labels by name; None: taken back.
+/// Changes to a node's labels, by label name. A value of `None` removes the label.
 pub(super) type Labels = BTreeMap<String, Option<String>>;
 
-/// `zone=a`, `zone=a,rack=7`, `zone-`.
+/// Parses label changes, such as `zone=a`, `zone=a,rack=7`, or `zone-` to remove a label.
 pub(super) fn labels(text: &str) -> Result<Labels, String> {
     match text.strip_suffix('-') {
         Some(name) if !name.is_empty() && !name.contains('=') => {
@@ -137,13 +144,14 @@ fn replace_warning(cluster_state: &ClusterState, id: u64) -> Option<String> {
     let node = cluster_state.nodes.get(&id).filter(|node| node.state.serves())?;
     let (health, node, action) = (node.health, id, NodeAction::Replace);
     let seconds = match health {
-        // The order is checked again later. A refusal in this picture does not mean that it will be refused then.
+        // Warn even if this cluster state would reject the request, because the request is checked again
+        // later and may then be accepted.
         Health::Silent(seconds) => seconds,
         Health::Live if weigh(cluster_state, &AdminRequest::Node { node, action }).is_ok() => 0,
         Health::Live | Health::Dead => return None,
     };
     Some(format!(
-        "node {id} was seen as recently as {} ago, and may only be restarting. A replaced node can never rejoin",
+        "node {id} was seen only {} ago, and may just be restarting. A replaced node can never rejoin",
         spoken(Duration::from_secs(seconds))
     ))
 }
@@ -164,7 +172,7 @@ fn confirm(node: u64, warning: &str, output: Format) -> Result<(), Failure> {
         return Ok(());
     }
     let why = format!("replacing node {node} was not confirmed");
-    Err(Failure::new(Code::Conflict, why).hint("nothing was changed; --yes skips the question"))
+    Err(Failure::new(Code::Conflict, why).hint("nothing was changed; use --yes to skip the confirmation"))
 }
 
 fn at_once(arguments: &NodeArguments, action: NodeAction, output: Format) -> Result<(), Failure> {
@@ -205,8 +213,8 @@ async fn begin(
         Ok(left.is_none().then_some(()))
     };
     let (what, outcome) = match action {
-        NodeAction::Drain => ("draining", "leads nothing: it can be stopped"),
-        _ => ("taking out", "has left: it can be switched off"),
+        NodeAction::Drain => ("draining", "leads no ranges and can be stopped"),
+        _ => ("removing", "has left the cluster and can be shut down"),
     };
     let hint = unfinished_hint(node, action);
     wait.until(&format!("{what} node {node}"), hint, LOOK, look)
@@ -215,21 +223,23 @@ async fn begin(
     Ok(())
 }
 
-/// Returns the hint for a wait that ends before the order is complete.
+/// Returns the hint to print if `--wait` times out or is interrupted before the action is complete.
 fn unfinished_hint(node: u64, action: NodeAction) -> String {
     let explain = format!("`flotilla node explain {node}` shows what is left to do");
     match action {
-        NodeAction::Drain => format!("`flotilla node undrain {node}` takes it back"),
+        NodeAction::Drain => format!("`flotilla node undrain {node}` ends the drain"),
         // The node is lost, so cancelling would only stop the repair of its ranges.
         NodeAction::Replace => format!("{explain}; `flotilla node replace {node} --wait` waits again"),
-        _ => format!("{explain}; `flotilla node decommission {node} --cancel` takes it back"),
+        _ => format!("{explain}; `flotilla node decommission {node} --cancel` keeps the node"),
     }
 }
 
-/// What a node has that it is to lose, in words; None: nothing.
+/// Describes the leaderships and replicas that the node must still give up for `action`. Returns `None` if
+/// the action is complete, and an error if the node is no longer in the state that the action set.
 fn left(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<Option<String>, Failure> {
     let ranges = cluster_state.ranges.iter();
-    // Whoever hands a range over to it may not have heard yet that it should not.
+    // Count leadership transfers to the node that are in flight, because the current leader may not know
+    // about the drain yet.
     let is_coming = |range: u64| {
         let mut planned = cluster_state.running.iter().map(|operation| &operation.planned);
         planned.any(|it| (it.kind, it.group.0, it.node.0) == (OperationKind::TransferLeader, range, id))
@@ -253,8 +263,11 @@ fn left(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<Opt
             Ok(Some(left_of_leaving(cluster_state, id, &led, &held)))
         }
         _ => {
-            let why = format!("node {id} got another order, or its announced maintenance is over");
-            Err(Failure::new(Code::Conflict, why).hint("`flotilla meta status` shows the last orders"))
+            let why = format!(
+                "another command changed the state of node {id}, or its announced maintenance has expired"
+            );
+            Err(Failure::new(Code::Conflict, why)
+                .hint("run `flotilla meta status` to see the latest decisions"))
         }
     }
 }
@@ -277,7 +290,10 @@ fn left_of_leaving(cluster_state: &ClusterState, id: u64, led: &[u64], held: &[u
         .iter()
         .filter(|blocked| held.contains(&blocked.range))
     {
-        text.push_str(&format!("\n  range {} waits: {}", blocked.range, blocked.why));
+        text.push_str(&format!(
+            "\n  range {} is blocked: {}",
+            blocked.range, blocked.why
+        ));
     }
     text
 }

@@ -1,4 +1,5 @@
-//! `flotilla ops`: changes of the cluster that take a while, as the meta group has them.
+//! `flotilla ops`: lists, awaits and cancels operations, the long-running cluster changes that the meta group
+//! records.
 
 use super::connect::{ConnectArguments, connect, runtime, with_client};
 use super::meta::{age, ask, not_understood, now};
@@ -13,20 +14,25 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often whoever waits for an operation looks.
+/// The interval at which a command polls an operation that it waits for.
 pub(super) const LOOK: Duration = Duration::from_millis(200);
-/// Where the column stands that only moved replicas need.
+/// The index of the FROM column, which is shown only if an operation moves a replica.
 const FROM: usize = 3;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OpsCommand {
-    /// List operations under way, then those that ended.
+    /// List the running operations, followed by the finished ones.
     Ls(LsArguments),
-    /// Show one operation.
+    /// Show the details of an operation.
     Show(ShowArguments),
-    /// Wait until an operation ends, for as long as --timeout says; exit code 1 if it failed or was cancelled.
+    /// Wait for an operation to finish.
+    ///
+    /// Exits with code 1 if the operation failed or was cancelled, and with code 7 if it is still running
+    /// after --timeout.
     Wait(ShowArguments),
-    /// Give up an operation that is under way. What it did so far stays.
+    /// Cancel a running operation.
+    ///
+    /// The steps that it has already completed are not undone.
     Cancel(CancelArguments),
 }
 
@@ -40,7 +46,7 @@ pub(super) struct LsArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct ShowArguments {
-    /// The operation's id; `flotilla ops ls` lists them.
+    /// The ID of the operation, as shown by `flotilla ops ls`.
     #[arg(value_name = "ID")]
     id: u64,
     #[command(flatten)]
@@ -49,7 +55,7 @@ pub(super) struct ShowArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct CancelArguments {
-    /// Only show the operation that would be given up, or say why it cannot be.
+    /// Show the operation that would be cancelled, or why it cannot be, and change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -99,19 +105,19 @@ pub(super) async fn one(client: &Client, id: u64) -> Result<Operation, Failure> 
     found.into_iter().next().ok_or_else(|| {
         Failure::new(
             Code::NotFound,
-            format!("there is no operation {id}, or it is forgotten"),
+            format!("there is no operation {id}, or it is no longer in the history"),
         )
-        .hint("`flotilla ops ls` lists them")
+        .hint("run `flotilla ops ls` to list the operations")
     })
 }
 
-/// An operation, if it has ended.
+/// Returns the operation if it has finished, or `None` if it is still running.
 async fn ended(client: &Client, id: u64) -> Result<Option<Operation>, Failure> {
     let operation = one(client, id).await?;
     Ok(Some(operation).filter(|operation| operation.state != OperationState::Running))
 }
 
-/// Whether an operation that ended did what it was for.
+/// Returns an error if the operation failed or was cancelled.
 pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
     let (id, state) = (operation.id, operation.state);
     match state {
@@ -130,7 +136,7 @@ pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
 async fn cancel(client: &Client, id: u64, is_dry: bool) -> Result<Operation, Failure> {
     if let Some(operation) = ended(client, id).await? {
         let (state, step) = (operation.state, operation.step_text());
-        let why = format!("operation {id} has ended already: {state}, {step}");
+        let why = format!("operation {id} has already finished: {state}, {step}");
         return Err(Failure::new(Code::Conflict, why));
     }
     let command = Command::End {
@@ -153,13 +159,11 @@ async fn wait(arguments: &ShowArguments) -> Result<Operation, Failure> {
             return Ok(operation);
         }
         if Instant::now() >= deadline {
-            let message = format!(
-                "operation {} is still under way: {}",
-                operation.id, operation.step
-            );
-            return Err(Failure::new(Code::TimedOut, message).hint("it goes on; allow more with --timeout"));
+            let message = format!("operation {} is still running: {}", operation.id, operation.step);
+            return Err(Failure::new(Code::TimedOut, message)
+                .hint("the operation continues; raise --timeout to wait longer"));
         }
-        tokio::time::sleep(LOOK).await; // pace: between two looks
+        tokio::time::sleep(LOOK).await; // pace: between two polls
     }
 }
 
@@ -208,7 +212,7 @@ fn render(operations: &[Operation], now: u64, output: Format) -> String {
     table(&columns, operations.iter().map(row).collect())
 }
 
-/// The node that a replica leaves for another one.
+/// Returns the source node if the operation moves a replica.
 pub(super) fn origin(planned: &Planned) -> Option<u64> {
     match planned.kind {
         OperationKind::MoveReplica { from } => Some(from.0),
@@ -233,7 +237,7 @@ fn render_one(operation: &Operation, now: u64, output: Format) -> String {
             planned.kind, planned.group.0
         ),
         format!("state      {}: {}", operation.state, operation.step_text()),
-        format!("since      begun {begun} ago, changed {changed} ago"),
+        format!("since      started {begun} ago, last changed {changed} ago"),
         format!("given      generation {}, {}", planned.generation, planned.inputs),
         format!("reason     {}", planned.reason),
     ]

@@ -1,5 +1,8 @@
-//! How an operator's order is given: weighed against the picture that a node has, sent, and waited for if asked to. Other commands see the
-//! picture through this file, too.
+//! Submits admin requests, for the commands that change the cluster.
+//!
+//! A request is first checked against the connected node's cluster state. Unless it is a dry run, the
+//! resulting command is then sent to the meta group. With `--wait`, the caller polls until the change is
+//! complete.
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::meta::not_understood;
@@ -21,7 +24,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct OrderArguments {
-    /// Only say what would be done, or why not.
+    /// Show what would be done, or why it would be rejected, and change nothing.
     #[arg(long)]
     pub(super) dry_run: bool,
     #[command(flatten)]
@@ -30,7 +33,9 @@ pub(super) struct OrderArguments {
 
 #[derive(Debug, Args)]
 pub(super) struct WaitArguments {
-    /// Wait until it is done, or for so long at most. What was ordered goes on also when the waiting ends.
+    /// Wait until the change is complete, or at most for DURATION.
+    ///
+    /// The change continues if the wait times out (exit code 7) or is interrupted.
     #[arg(long, value_name = "DURATION", require_equals = true, conflicts_with = "dry_run", value_parser = values::some_time)]
     wait: Option<Option<Duration>>,
 }
@@ -40,8 +45,8 @@ impl WaitArguments {
         self.wait.is_some()
     }
 
-    /// Looks every so often until `look` finds an end, the time runs out, or somebody presses Ctrl-C. `what` goes on then; `hint` says
-    /// what can be done about that.
+    /// Calls `look` every `pause` until it returns a result. Fails if the time limit of `--wait` expires or
+    /// the user presses Ctrl-C. The error then says that `what` continues, and carries `hint`.
     pub(super) async fn until<T>(
         &self,
         what: &str,
@@ -55,40 +60,40 @@ impl WaitArguments {
                 match look().await {
                     Ok(Some(end)) => return Ok(end),
                     Ok(None) => heard = Instant::now(),
-                    // The node that is asked may be the one that stops.
+                    // Retry, because the connected node may be the one that is stopping.
                     Err(failure) if failure.code.is_retryable() && heard.elapsed() < RETRY_TIMEOUT => {}
                     Err(failure) => return Err(failure),
                 }
-                tokio::time::sleep(pause).await; // pace: between two looks
+                tokio::time::sleep(pause).await; // pace: between two polls
             }
         };
         let limit = async {
             match self.wait.flatten() {
-                Some(limit) => tokio::time::sleep(limit).await, // pace: what the user asked for
+                Some(limit) => tokio::time::sleep(limit).await, // pace: the limit of --wait
                 None => std::future::pending().await,
             }
         };
         let (code, why) = tokio::select! {
             end = looking => return end,
-            () = limit => (Code::TimedOut, "is not done yet, and goes on"),
-            _ = tokio::signal::ctrl_c() => (Code::Interrupted, "goes on, but nobody waits for it"),
+            () = limit => (Code::TimedOut, "has not finished yet, and continues in the background"),
+            _ = tokio::signal::ctrl_c() => (Code::Interrupted, "continues in the background; only the wait was interrupted"),
         };
         Err(Failure::new(code, format!("{what} {why}")).hint(hint))
     }
 }
 
-/// An order that was not refused.
+/// The result of an admin request that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Given {
     says: String,
     is_dry: bool,
-    /// Whether it changes, or would change, anything.
+    /// Whether the request changes anything, or would do so if it were not a dry run.
     has_effect: bool,
-    /// The operation that it began.
+    /// The ID of the operation that the request started, if any.
     pub(super) operation: Option<u64>,
 }
 
-/// Gives an order that nobody waits for.
+/// Submits an admin request and prints the result, without waiting for the change to complete.
 pub(super) fn run(order: &AdminRequest, arguments: &OrderArguments, output: Format) -> Result<(), Failure> {
     let give = async |client| give(&client, order, arguments.dry_run).await;
     let given = with_client(&arguments.connection, give)?;
@@ -96,7 +101,7 @@ pub(super) fn run(order: &AdminRequest, arguments: &OrderArguments, output: Form
     Ok(())
 }
 
-/// Checks an order, and submits it unless it is a dry run.
+/// Checks an admin request, and submits it unless it is a dry run.
 pub(super) async fn give(client: &Client, order: &AdminRequest, is_dry: bool) -> Result<Given, Failure> {
     let channel = ClientChannel { client, order };
     let Submitted { decision, operation } = match is_dry {
@@ -124,7 +129,8 @@ impl Channel for ClientChannel<'_> {
 
     async fn cluster_state(&self) -> Result<ClusterState, Failure> {
         match self.order {
-            // The check of a transfer does not use the survey, which takes seconds while a link is cut.
+            // Skip the survey, because checking a leadership transfer does not need it, and it takes seconds
+            // while a link is down.
             AdminRequest::Range {
                 change: Change::Lead { .. },
                 ..
@@ -147,7 +153,8 @@ impl Channel for ClientChannel<'_> {
     }
 }
 
-/// Sends a command that needs no condition. Returns the ID of the operation that it began, if any.
+/// Sends a command to the meta group unconditionally. Returns the ID of the operation that it started, if
+/// any.
 pub(super) async fn send(client: &Client, command: &Command) -> Result<Option<u64>, Failure> {
     let answer = client.order(&command.encode()).await.map_err(unanswered)?;
     Ok(operation_of(
@@ -158,20 +165,21 @@ pub(super) async fn send(client: &Client, command: &Command) -> Result<Option<u6
 fn unanswered(error: Error) -> Failure {
     match error {
         Error::BadRequest(why) => Failure::new(Code::Failed, why),
-        Error::Unknown => failure(error).hint("give the order again: that does no harm"),
+        Error::Unknown => failure(error).hint("it is safe to run the command again"),
         error => failure(error),
     }
 }
 
 impl Given {
-    /// Prints the result. JSON is one document, so if the caller `will_wait`, `show_end` prints it instead.
+    /// Prints the result. JSON output must be a single document, so if `will_wait` is set, `show_end` prints
+    /// it instead.
     pub(super) fn show(&self, will_wait: bool, output: Format) {
         if output != Format::Json || !will_wait {
             output::print(&render(self, None, output));
         }
     }
 
-    /// Shows how what was waited for ended.
+    /// Prints the outcome after `--wait` has completed.
     pub(super) fn show_end(&self, outcome: &str, output: Format) {
         match output {
             Format::Json => output::print(&render(self, Some(outcome), output)),
@@ -196,7 +204,7 @@ fn render(given: &Given, outcome: Option<&str>, output: Format) -> String {
         text.push_str("\ndry run: nothing was changed");
     }
     if let Some(id) = given.operation {
-        text.push_str(&format!("\noperation {id} has begun"));
+        text.push_str(&format!("\nstarted operation {id}"));
     }
     text
 }

@@ -1,4 +1,6 @@
-//! How results look: tables for people, JSON for programs. Pure rendering over rows, and the few lines that print.
+//! Renders results as tables or JSON, and prints them.
+//!
+//! The rendering functions are pure. Only the functions at the end of the file write to stdout and stderr.
 
 use crate::exit::{Code, Failure};
 use crate::options::values::{hex, unhex};
@@ -9,32 +11,32 @@ use serde_json::{Value, json};
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 
-/// How results and errors are printed.
+/// The format of results and errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text and tables.
     #[default]
     Table,
-    /// For people with a wide terminal: more columns where there are more.
+    /// Tables with additional columns, where a command has any.
     Wide,
-    /// `{"apiVersion":"v1","kind":...,"items":[...]}`, errors as `{"error":{...}}` on stderr.
+    /// JSON: `{"apiVersion":"v1","kind":...,"items":[...]}`, and errors as `{"error":{...}}` on stderr.
     Json,
 }
 
-/// How keys and values are written in arguments and tables. JSON has its own way.
+/// The encoding of keys and values in arguments and tables. JSON output uses `json_bytes` instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum KeyFormat {
-    /// Text; other bytes, and backslashes, as \xNN, \n, \t, \r, \\. Any bytes survive a round trip.
+    /// Text, with other bytes and backslashes escaped as `\xNN`, `\n`, `\t`, `\r` or `\\`. This is lossless.
     #[default]
     Escaped,
-    /// Text as it is; what is not UTF-8 cannot be told from its replacement.
+    /// Literal text. Invalid UTF-8 is shown as the replacement character, so this is lossy.
     Utf8,
-    /// Two hexadecimal digits a byte.
+    /// Two hexadecimal digits per byte.
     Hex,
 }
 
 impl KeyFormat {
-    /// The bytes as text.
+    /// Encodes `bytes` as text in this format.
     pub fn show(self, bytes: &[u8]) -> String {
         match self {
             KeyFormat::Escaped => escape(bytes),
@@ -43,21 +45,23 @@ impl KeyFormat {
         }
     }
 
-    /// The bytes an argument stands for.
+    /// Decodes an argument in this format. Returns an error message if it is malformed.
     pub fn read(self, text: &str) -> Result<Vec<u8>, String> {
         match self {
             KeyFormat::Escaped => unescape(text),
             KeyFormat::Utf8 => Ok(text.as_bytes().to_vec()),
             KeyFormat::Hex => match unhex(text) {
                 Some(bytes) => Ok(bytes.to_vec()),
-                None => Err(format!("`{text}` is not pairs of hexadecimal digits")),
+                None => Err(format!(
+                    "`{text}` is not valid hex: expected pairs of hexadecimal digits"
+                )),
             },
         }
     }
 }
 
 fn unescape(text: &str) -> Result<Vec<u8>, String> {
-    let wrong = || format!("`{text}`: a backslash begins \\xNN, \\n, \\r, \\t or \\\\");
+    let wrong = || format!("invalid backslash escape in `{text}`: expected \\xNN, \\n, \\r, \\t or \\\\");
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('\\') {
@@ -82,7 +86,7 @@ fn unescape(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Bytes in JSON: `{"utf8":...}` if they are, else `{"hex":...}`.
+/// Encodes bytes for JSON: `{"utf8":...}` if they are valid UTF-8, and `{"hex":...}` otherwise.
 pub fn json_bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!({ "utf8": text }),
@@ -90,24 +94,40 @@ pub fn json_bytes(bytes: &[u8]) -> Value {
     }
 }
 
-/// A result as JSON text.
+/// Returns the JSON document for a result, which is a list of `items` of the given `kind`.
 pub fn json_list(kind: &str, items: Vec<Value>) -> String {
     json!({ "apiVersion": "v1", "kind": kind, "items": items }).to_string()
 }
 
-/// A column's name and whether it holds numbers.
+/// Formats a size with a binary unit, such as `512 B` or `1.5 MiB`.
+pub(super) fn size(bytes: u64) -> String {
+    if bytes < 1024 {
+        return format!("{bytes} B");
+    }
+    let mut value = bytes as f64 / 1024.0;
+    for unit in ["KiB", "MiB", "GiB"] {
+        // A larger value would be rounded to 1024.0.
+        if value < 1023.95 {
+            return format!("{value:.1} {unit}");
+        }
+        value /= 1024.0;
+    }
+    format!("{value:.1} TiB")
+}
+
+/// The header and the alignment of a table column.
 pub type Column = (&'static str, Align);
 
-/// Where a column's text stands.
+/// The alignment of a column's cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Align {
-    /// Text.
+    /// Left-aligned, for text.
     Left,
-    /// Numbers.
+    /// Right-aligned, for numbers.
     Right,
 }
 
-/// A table without borders, no trailing blanks, no newline at the end.
+/// Renders a table without borders, trailing spaces or a final newline.
 pub fn table(columns: &[Column], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
@@ -123,7 +143,7 @@ pub fn table(columns: &[Column], rows: Vec<Vec<String>>) -> String {
     table.trim_fmt()
 }
 
-/// A failure as text or JSON, without a newline at the end.
+/// Renders a failure as text or JSON, without a final newline.
 pub fn render_failure(failure: &Failure, format: Format) -> String {
     match format {
         Format::Table | Format::Wide => format!("error: {failure}"),
@@ -147,29 +167,30 @@ pub fn print_failure(failure: &Failure, format: Format) {
     crate::telemetry::log::say(&text);
 }
 
-/// How writing to stdout ended, once it did.
+/// The result of the first write to stdout that failed. A broken pipe is stored as `Ok`.
 static ENDED: OnceLock<Result<(), Failure>> = OnceLock::new();
 
-/// None: stdout takes what is printed. Ok: its reader went away, which is not our failure, and nothing more is of use.
+/// Returns `None` while stdout accepts output. Returns `Some(Ok(()))` if the reader has closed the pipe,
+/// which is not a failure but makes further output useless, and `Some(Err(_))` after any other write error.
 pub fn ended() -> Option<Result<(), Failure>> {
     ENDED.get().cloned()
 }
 
-/// Prints a result and a newline on stdout. Whether that worked is known by [`ended`].
+/// Prints `text` and a newline on stdout. Use [`ended`] to find out whether the write failed.
 pub fn print(text: &str) {
     print_bytes(text.as_bytes());
 }
 
-/// Prints a result and a newline on stdout as it is.
+/// Prints `bytes` unchanged on stdout, followed by a newline.
 pub fn print_bytes(bytes: &[u8]) {
     write(&[bytes, b"\n"].concat());
 }
 
-/// Writes exactly these bytes on stdout.
+/// Writes exactly `bytes` to stdout, and flushes it.
 pub fn write(bytes: &[u8]) {
     let mut stdout = io::stdout().lock();
     if let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-        // The first reason counts.
+        // Keep only the first error.
         let _ = ENDED.set(match error.kind() {
             ErrorKind::BrokenPipe => Ok(()),
             _ => Err(Failure::new(
@@ -180,9 +201,9 @@ pub fn write(bytes: &[u8]) {
     }
 }
 
-/// Says on stderr what a list leaves out. JSON has a field for it.
+/// Prints a note on stderr, such as progress or the fact that a list is incomplete.
 pub fn remark(text: &str) {
-    // Nowhere is left to report that stderr is gone.
+    // Ignore the error, because there is nowhere left to report it.
     let _ = writeln!(io::stderr(), "{text}");
 }
 
@@ -247,5 +268,11 @@ mod tests {
                 "code": "cannot_connect", "message": "no answer", "hint": "start a node", "retryable": true
             }})
         );
+    }
+
+    #[test]
+    fn sizes_have_units() {
+        let sizes = [1023, 1536, (1 << 20) - 1, 3 << 30, 1 << 41].map(size);
+        assert_eq!(sizes, ["1023 B", "1.5 KiB", "1.0 MiB", "3.0 GiB", "2.0 TiB"]);
     }
 }

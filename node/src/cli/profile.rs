@@ -1,33 +1,35 @@
-//! `client.toml`: what a client next to a running `dev` needs to know, written by `dev` into its data directory, so
-//! that `flotilla kv get k` needs no flags.
+//! Reads and writes `client.toml`, the connection settings of a `dev` cluster.
+//!
+//! `flotilla dev` writes the file into its data directory, so that commands such as `flotilla kv get k` need
+//! no flags.
 
 use crate::exit::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The file's name.
+/// The file name of the profile.
 pub const FILE: &str = "client.toml";
-/// Where `dev` keeps its data unless told otherwise, and where a profile is looked for.
+/// The default data directory of `flotilla dev`, in which the other commands look for a profile.
 pub const DEV_DIRECTORY: &str = "./flotilla-dev";
 
-/// Endpoints and certificates of a cluster.
+/// The endpoints of a cluster, and the certificates for connecting to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Profile {
-    /// `host:port` of QUIC endpoints.
+    /// The `host:port` addresses of the nodes' QUIC endpoints.
     pub endpoints: Vec<String>,
-    /// `host:port` where Redis clients are served.
+    /// The `host:port` addresses at which the nodes serve Redis clients.
     pub resp: Vec<String>,
-    /// The CA's certificate; a relative path starts at the file's directory.
+    /// The path of the CA certificate. A relative path is relative to the profile's directory.
     pub ca: PathBuf,
-    /// The client's certificate; likewise.
+    /// The path of the client certificate. A relative path is relative to the profile's directory.
     pub cert: PathBuf,
-    /// The client's private key; likewise.
+    /// The path of the client's private key. A relative path is relative to the profile's directory.
     pub key: PathBuf,
 }
 
 impl Profile {
-    /// The profile of a `dev` cluster whose certificates lie in the data directory itself.
+    /// Returns the profile of a `dev` cluster, whose certificates are in the data directory itself.
     pub fn of_dev(endpoints: Vec<String>, resp: Vec<String>) -> Profile {
         Profile {
             endpoints,
@@ -38,7 +40,7 @@ impl Profile {
         }
     }
 
-    /// Writes the file into `directory`; replaces one that is there.
+    /// Writes the profile into `directory`, replacing any existing one.
     pub fn write(&self, directory: &Path) -> std::io::Result<()> {
         let text = toml::to_string(self).expect("a profile is plain TOML");
         let head =
@@ -46,7 +48,8 @@ impl Profile {
         std::fs::write(directory.join(FILE), format!("{head}{text}"))
     }
 
-    /// The profile in `directory`, None if there is none. Paths are made relative to where we are.
+    /// Reads the profile in `directory`, or returns `None` if there is none. The returned paths are joined to
+    /// `directory`, so they can be opened directly.
     pub fn read(directory: &Path) -> Result<Option<Profile>, Failure> {
         let path = directory.join(FILE);
         let text = match std::fs::read_to_string(&path) {
@@ -65,8 +68,10 @@ impl Profile {
 }
 
 fn unreadable(path: &Path, why: &str) -> Failure {
-    Failure::new(Code::Configuration, format!("{}: {why}", path.display()))
-        .hint("start `flotilla dev` again, which rewrites it, or give --endpoints, --ca, --cert and --key")
+    Failure::new(Code::Configuration, format!("{}: {why}", path.display())).hint(
+        "restart `flotilla dev` to rewrite the file, or delete it and pass --endpoints, --ca, --cert \
+             and --key",
+    )
 }
 
 #[cfg(test)]

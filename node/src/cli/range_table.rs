@@ -1,10 +1,10 @@
-//! Prints ranges as a table or as JSON.
+//! Renders ranges as a table or as JSON.
 
 use super::output::{Align, Format, KeyFormat, json_bytes, json_list, table};
 use flotilla_client::RangeRow;
 use serde_json::json;
 
-/// A bound of a range: `-` where the key space ends.
+/// Formats a bound of a range. The start and the end of the key space are shown as `-`.
 pub(super) fn bound(key: Option<&[u8]>, key_format: KeyFormat) -> String {
     match key {
         None | Some([]) => "-".to_owned(),
@@ -12,12 +12,13 @@ pub(super) fn bound(key: Option<&[u8]>, key_format: KeyFormat) -> String {
     }
 }
 
-/// Returns `true` if the node that answered has a replica with state, and so knows the term and the applied index.
+/// Returns `true` if the responding node has an initialized replica of the range, and so knows its term and
+/// applied index.
 fn has_figures(range: &RangeRow) -> bool {
     range.term > 0 || range.applied > 0
 }
 
-/// Id, start, end, leader, voters, term, applied.
+/// Returns the table cells of a range: ID, start, end, leader, voters, term and applied index.
 pub(super) fn range_cells(range: &RangeRow, key_format: KeyFormat) -> Vec<String> {
     let start = bound(Some(&range.start), key_format);
     let end = bound(range.end.as_deref(), key_format);
@@ -39,7 +40,8 @@ pub(super) fn range_cells(range: &RangeRow, key_format: KeyFormat) -> Vec<String
     ]
 }
 
-/// `term` and `applied` are numbers even if they are not known, because existing programs expect that. `hasFigures` is `false` then.
+/// Returns a range as JSON. `term` and `applied` are numbers even if they are unknown, because existing
+/// programs expect that. `hasFigures` is `false` in that case.
 pub(super) fn range_json(range: &RangeRow) -> serde_json::Value {
     json!({
         "id": range.id,
@@ -55,7 +57,7 @@ pub(super) fn range_json(range: &RangeRow) -> serde_json::Value {
     })
 }
 
-/// The ranges, one a line.
+/// Renders the ranges as a table with one row each, or as a JSON list.
 pub(super) fn render_ranges(ranges: &[RangeRow], key_format: KeyFormat, output: Format) -> String {
     match output {
         Format::Table | Format::Wide => {

@@ -1,4 +1,5 @@
-//! `flotilla range repair-clock`: sets the clocks of ranges to the time of the nodes (`cluster/range_clocks.rs`).
+//! `flotilla range repair-clock`: resets the clocks of ranges to the time of the nodes. The server side is in
+//! `cluster/range_clocks.rs`.
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::inquire;
@@ -13,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The pause between two questions to the nodes.
+/// The pause between two polls of the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
@@ -33,11 +34,11 @@ pub(super) struct RepairClockArguments {
 
 /// The state of the selected ranges at one moment.
 struct Survey {
-    /// The clocks that their leaders reported.
+    /// The clocks that the ranges' leaders reported, by range ID.
     clocks: BTreeMap<u64, RangeClock>,
-    /// The ranges that are wrong, being repaired, or not reported.
+    /// The ranges whose clock is wrong, is being repaired, or was not reported.
     open: Vec<u64>,
-    /// Why some nodes reported nothing.
+    /// One message for each node that reported no clocks, with the reason.
     obstacles: Vec<String>,
 }
 
@@ -53,7 +54,7 @@ pub(super) fn run(arguments: &RepairClockArguments, output: Format) -> Result<()
             if arguments.dry_run {
                 survey.open.retain(|range| !survey.clocks.contains_key(range));
             } else if survey.clocks.values().any(|clock| clock.is_repairing) {
-                deadline = Instant::now() + arguments.connection.timeout; // a large range takes a while
+                deadline = Instant::now() + arguments.connection.timeout; // A large range takes a while.
             }
             if survey.open.is_empty() || Instant::now() >= deadline {
                 break survey;
@@ -85,7 +86,7 @@ async fn survey(client: &Client, id: Option<u64>, repair: Vec<u64>) -> Result<Su
     let mut open: Vec<u64> = ranges.filter(|range| id.is_none_or(|id| id == *range)).collect();
     if let (Some(id), true) = (id, open.is_empty()) {
         let why = format!("there is no range {id}");
-        return Err(Failure::new(Code::NotFound, why).hint("`flotilla range ls` lists the ranges"));
+        return Err(Failure::new(Code::NotFound, why).hint("run `flotilla range ls` to list the ranges"));
     }
     let (mut clocks, mut obstacles) = (BTreeMap::new(), Vec::new());
     for (node, answer) in inquire::through::<RangeClocks>(client, &Question::RangeClocks { repair }).await? {
@@ -105,7 +106,7 @@ async fn survey(client: &Client, id: Option<u64>, repair: Vec<u64>) -> Result<Su
     })
 }
 
-/// Returns the error for the ranges that are still open, if there are any.
+/// Returns an error if any range's clock could not be checked or repaired.
 fn unfinished(survey: &Survey) -> Option<Failure> {
     let first = survey.open.first()?;
     let mut why = match survey.open.len() {
@@ -115,8 +116,8 @@ fn unfinished(survey: &Survey) -> Option<Failure> {
     if !survey.obstacles.is_empty() {
         why = format!("{why}: {}", survey.obstacles.join("; "));
     }
-    let hint = "a range needs a leader, and must not be part of a merge that is under way. Check `flotilla status`, \
-                and run the command again";
+    let hint = "the range needs a leader, and must not be part of a running merge; check `flotilla status`, \
+         and run the command again";
     Some(Failure::new(Code::NotHealthy, why).hint(hint))
 }
 

@@ -1,4 +1,5 @@
-//! `flotilla node safe-to-stop`: tells a restart script whether every range would still serve without a node.
+//! `flotilla node safe-to-stop`: checks whether every range would stay available without a node. It is meant
+//! for restart scripts.
 
 use super::connect::{ConnectArguments, with_client};
 use super::output::{self, Format, json_list};
@@ -11,17 +12,19 @@ use flotilla_client::Client;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// The pause between two surveys of `--wait`.
+/// The pause between two health surveys while `--wait` polls.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time for which `--wait` keeps trying while no node answers.
+/// The time for which `--wait` keeps retrying while no node responds.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct SafeToStopArguments {
-    /// The node's ID; `flotilla node ls` lists them.
+    /// The ID of the node, as shown by `flotilla node ls`.
     #[arg(value_name = "ID")]
     node: u64,
-    /// Wait until the node is safe to stop, or at most for this long (exit code 7).
+    /// Wait until the node is safe to stop, or at most for DURATION.
+    ///
+    /// Exits with code 7 if the wait times out.
     #[arg(long, value_name = "DURATION", require_equals = true, value_parser = values::some_time)]
     wait: Option<Option<Duration>>,
     #[command(flatten)]
@@ -52,10 +55,10 @@ pub(super) fn run(arguments: &SafeToStopArguments, output: Format) -> Result<(),
         return Ok(());
     }
     let (code, hint) = match arguments.wait {
-        Some(_) => (Code::TimedOut, "`flotilla status` shows what is wrong"),
+        Some(_) => (Code::TimedOut, "run `flotilla status` to see what is wrong"),
         None => (
             Code::NotHealthy,
-            "`--wait` waits until it is safe, and `flotilla status` shows what is wrong",
+            "use --wait to wait until it is safe, or run `flotilla status` to see what is wrong",
         ),
     };
     Err(Failure::new(code, refusal(node, &reasons)).hint(hint))
@@ -65,7 +68,8 @@ fn refusal(node: u64, reasons: &[String]) -> String {
     format!("node {node} is not safe to stop: {}", reasons.join("; "))
 }
 
-/// Retries the first connection too, because a script usually asks right after it has restarted a node.
+/// Connects and waits until the node is safe to stop or `limit` has passed. Retries the first connection too,
+/// because a script usually runs this right after it has restarted a node.
 fn connect_and_wait(
     arguments: &SafeToStopArguments,
     limit: Option<Duration>,
@@ -91,13 +95,13 @@ fn connect_and_wait(
     }
 }
 
-/// Surveys the cluster once. Fails if it has no such node.
+/// Surveys the cluster once and returns the verdict. Fails if the cluster is known to have no such node.
 async fn check(client: &Client, node: u64) -> Result<Verdict, Failure> {
     let verdict = survey::verdict(client).await?;
     match verdict.facts.nodes.contains_key(&node) || !verdict.facts.is_confirmed {
         true => Ok(verdict),
         false => Err(Failure::new(Code::NotFound, format!("there is no node {node}"))
-            .hint("`flotilla node ls` lists them")),
+            .hint("run `flotilla node ls` to list the nodes")),
     }
 }
 
@@ -122,7 +126,7 @@ async fn wait(
                 }
                 (answered, shown) = (Instant::now(), reasons);
             }
-            // The connected node may be the one that was just restarted.
+            // Retry, because the connected node may be the one that was just restarted.
             Err(failure) if failure.code.is_retryable() && !is_over && answered.elapsed() < RETRY_TIMEOUT => {
             }
             Err(failure) => return Err(failure),

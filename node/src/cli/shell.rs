@@ -1,5 +1,5 @@
-//! `flotilla completions` and `flotilla man`: what shells and readers are told about the command line, made from the same
-//! declarations that parse it.
+//! `flotilla completions` and `flotilla man`: generate shell completions and manual pages from the clap
+//! declarations that parse the command line.
 
 use super::Arguments;
 use super::output::{self, Format, json_list};
@@ -12,14 +12,14 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(super) struct CompletionArguments {
-    /// For this shell, on standard output.
+    /// The shell to generate the script for.
     #[arg(value_enum)]
     shell: Shell,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ManArguments {
-    /// Write one page for each command into this directory, instead of the first page to standard output.
+    /// Write one page per command into this directory, instead of printing the main page.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! `flotilla slow`: the slow logs of all nodes as one.
+//! `flotilla slow`: merges the slow-request logs of all nodes into one list.
 
 use super::connect::ConnectArguments;
 use super::inquire;
@@ -14,13 +14,13 @@ use std::cmp::Reverse;
 
 #[derive(Debug, Args)]
 pub(super) struct SlowArguments {
-    /// How many to show, the newest first.
+    /// Show at most this many requests.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Show the slowest first.
+    /// Sort by duration, the slowest first, instead of showing the newest first.
     #[arg(long)]
     slowest: bool,
-    /// Have the nodes forget all of them afterwards.
+    /// Clear the slow-request log of every node after reading it.
     #[arg(long)]
     reset: bool,
     #[command(flatten)]

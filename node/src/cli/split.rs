@@ -1,4 +1,5 @@
-//! `flotilla range split`: cuts ranges at keys, or one range into parts or where it would be cut by itself.
+//! `flotilla range split`: splits ranges at given keys, or splits one range into equal parts or at the keys
+//! that an automatic split would choose.
 
 use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
@@ -10,10 +11,10 @@ use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
 pub(super) struct SplitArguments {
-    /// Split this range and no other; `flotilla range ls` lists them.
+    /// Split only the range with this ID, as shown by `flotilla range ls`.
     #[arg(value_name = "ID", required_unless_present = "at")]
     range: Option<u64>,
-    /// Split before these keys: each becomes the first one of a range.
+    /// Split at these keys. Each key becomes the first key of a range.
     #[arg(
         long,
         value_delimiter = ',',
@@ -21,26 +22,28 @@ pub(super) struct SplitArguments {
         required_unless_present_any = ["parts", "by"]
     )]
     at: Vec<String>,
-    /// Split the range into this many parts of about the same size.
+    /// Split the range into N parts of about the same size.
     #[arg(long, value_name = "N", requires = "range", conflicts_with = "at", value_parser = clap::value_parser!(u32).range(2..=256))]
     parts: Option<u32>,
-    /// Split the range where it would be split by itself: into parts of the same size, or where its requests fall into halves.
+    /// Split the range where an automatic split would.
+    ///
+    /// `size` creates parts of the same size. `load` creates two parts that each get half of the requests.
     #[arg(long, value_enum, requires = "range", conflicts_with_all = ["at", "parts"])]
     by: Option<By>,
-    /// Only if the range is still of this generation.
+    /// Proceed only if the range still has this generation.
     #[arg(long, value_name = "N", requires = "range")]
     generation: Option<u64>,
-    /// Only show what would be done.
+    /// Show the resulting ranges, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// How keys are written, here and in the table.
+    /// The encoding of keys in the arguments and the table.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
     #[command(flatten)]
     connection: ConnectArguments,
 }
 
-/// Why a range would be split by itself.
+/// The criterion by which the split keys are chosen.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum By {
     Size,
@@ -71,7 +74,8 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
     Ok(())
 }
 
-/// Any node carries out an order, but only a range's leader knows its load.
+/// Connects to a node that can execute the split. Any node can, except that a split by load needs the range's
+/// leader, because only the leader knows the load.
 async fn whom(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
     let client = connect(connection.resolve()?).await?;
     let Some(id) = order.range else {
@@ -79,15 +83,16 @@ async fn whom(connection: &ConnectArguments, order: &SplitOrder) -> Result<Clien
     };
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
     let range = ranges.iter().find(|range| range.id == id).ok_or_else(|| {
-        Failure::new(Code::NotFound, format!("there is no range {id}")).hint("`flotilla range ls` lists them")
+        Failure::new(Code::NotFound, format!("there is no range {id}"))
+            .hint("run `flotilla range ls` to list the ranges")
     })?;
     if order.by != Some(SplitBy::Load) {
         return Ok(client);
     }
     let leader = nodes.iter().find(|node| range.leader == Some(node.id));
     let leader = leader.ok_or_else(|| {
-        Failure::new(Code::NotHealthy, format!("range {id} has no leader now"))
-            .hint("`flotilla status` shows what is missing")
+        Failure::new(Code::NotHealthy, format!("range {id} currently has no leader"))
+            .hint("run `flotilla status` to see what is wrong")
     })?;
     connect_to(connection, leader).await
 }
@@ -140,7 +145,7 @@ fn cells(when: &str, row: &PartRow, key_format: KeyFormat) -> Vec<String> {
         bound(row.end.as_deref(), key_format),
         row.generation.to_string(),
         row.keys.to_string(),
-        row.bytes.to_string(),
+        output::size(row.bytes),
     ]
 }
 

@@ -1,4 +1,5 @@
-//! `flotilla start` and `flotilla dev`: from flags to options. Running is the server's.
+//! `flotilla start` and `flotilla dev`: build the node's options from flags, the environment and the
+//! configuration file. `crate::start` then runs the nodes.
 
 use super::profile::{DEV_DIRECTORY, Profile};
 use crate::exit::{Code, Failure};
@@ -8,48 +9,53 @@ use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Flags of `start`.
+/// The flags of `flotilla start`.
 #[derive(Debug, Args)]
 pub(super) struct StartArguments {
-    /// TOML file of options; see docs/reference/config.md.
+    /// Read options from this TOML file. See docs/reference/config.md.
     #[arg(long, env = "FLOTILLA_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     flags: TableFlags<true>,
 }
 
-/// Flags of `dev`.
+/// The flags of `flotilla dev`.
 #[derive(Debug, Args)]
 pub(super) struct DevArguments {
-    /// Holds data and certificates of all nodes; made when missing, found again at the next start.
+    /// The directory for the data and certificates of all nodes.
+    ///
+    /// It is created if it does not exist, and reused at the next start.
     #[arg(long, default_value = DEV_DIRECTORY, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Number of nodes.
+    /// The number of nodes to run.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=DevOptions::NODES_MAX as u64))]
     nodes: u64,
-    /// QUIC (UDP) port of the first node; the next one has 10 more.
+    /// The QUIC (UDP) port of the first node. Each further node adds 10.
     #[arg(long, default_value_t = 7400, value_name = "PORT", value_parser = port())]
     quic_port: u16,
-    /// HTTP port of the first node; the next one has 10 more.
+    /// The HTTP port of the first node. Each further node adds 10.
     #[arg(long, default_value_t = 7401, value_name = "PORT", value_parser = port())]
     http_port: u16,
-    /// Port for Redis clients of the first node; the next one has 1 more.
+    /// The Redis port of the first node. Each further node adds 1.
     #[arg(long, default_value_t = 6380, value_name = "PORT", value_parser = port())]
     resp_port: u16,
-    /// TOML file of options; those that name one node are ignored. See docs/reference/config.md.
+    /// Read options from this TOML file. See docs/reference/config.md.
+    ///
+    /// Options that are specific to a single node are ignored.
     #[arg(long, env = "FLOTILLA_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     flags: TableFlags<false>,
 }
 
-/// A port from which those of all nodes can be counted up.
+/// Returns a parser for the first node's port that leaves room for the ports of all other nodes.
 fn port() -> clap::builder::RangedI64ValueParser<u16> {
     let highest = u16::MAX - 10 * (DevOptions::NODES_MAX as u16 - 1);
     clap::value_parser!(u16).range(1..=i64::from(highest))
 }
 
-/// The options of the table as flags: all of them, or those that a `dev` cluster's nodes share.
+/// The flags generated from the table of options. If `ALL` is `false`, only the options that the nodes of a
+/// `dev` cluster share are included.
 #[derive(Debug)]
 struct TableFlags<const ALL: bool> {
     given: Vec<(&'static OptionSpec, String)>,
@@ -93,7 +99,8 @@ impl<const ALL: bool> FromArgMatches for TableFlags<ALL> {
     }
 }
 
-/// Values are not parsed here: errors are the same whichever layer they come from.
+/// Returns the flag for an option. The flag does not parse its value, so that an invalid value gives the same
+/// error in a flag, a variable and a file.
 fn flag(spec: &'static OptionSpec) -> Arg {
     let default = match spec.default {
         "" => String::new(),
@@ -111,7 +118,7 @@ fn flag(spec: &'static OptionSpec) -> Arg {
     }
 }
 
-/// Runs one node until it is told to stop.
+/// Runs one node until it is shut down.
 pub(super) fn start(arguments: &StartArguments) -> Result<(), Failure> {
     let options = with_layers(&arguments.config, &arguments.flags.given, |layers| {
         Ok(resolve(layers)?)
@@ -119,14 +126,14 @@ pub(super) fn start(arguments: &StartArguments) -> Result<(), Failure> {
     start::run_node(options)
 }
 
-/// Runs several nodes until they are told to stop.
+/// Runs a `dev` cluster until it is shut down.
 pub(super) fn dev(arguments: &DevArguments) -> Result<(), Failure> {
     let options = dev_options(arguments)?;
     leave_profile(&options)?;
     start::run_dev(options)
 }
 
-/// So that the other commands find the cluster without flags.
+/// Writes the client profile, so that the other commands find the `dev` cluster without flags.
 fn leave_profile(options: &DevOptions) -> Result<(), Failure> {
     let nodes = options.all();
     let quic = nodes.iter().map(|node| node.advertise.clone()).collect();
@@ -134,8 +141,9 @@ fn leave_profile(options: &DevOptions) -> Result<(), Failure> {
     let written = start::make_data_dir(&options.data_dir)
         .and_then(|()| Profile::of_dev(quic, resp).write(&options.data_dir));
     written.map_err(|error| {
-        let message = format!("cannot write into {}: {error}", options.data_dir.display());
-        Failure::new(Code::Configuration, message).hint("--data-dir names a directory this user may write to")
+        let message = format!("cannot write to {}: {error}", options.data_dir.display());
+        Failure::new(Code::Configuration, message)
+            .hint("use --data-dir to choose a directory that this user can write to")
     })
 }
 
@@ -155,7 +163,8 @@ fn dev_options(arguments: &DevArguments) -> Result<DevOptions, Failure> {
     Ok(options)
 }
 
-/// HTTP and RESP ports count up at different speeds and must not meet.
+/// Returns an error if an HTTP port collides with a RESP port. This can happen because HTTP ports increase by
+/// 10 per node and RESP ports by 1.
 fn check_ports(options: &DevOptions) -> Result<(), Failure> {
     let nodes = options.all();
     let mut ports: Vec<u16> = nodes
@@ -166,18 +175,20 @@ fn check_ports(options: &DevOptions) -> Result<(), Failure> {
     match ports.windows(2).find(|pair| pair[0] == pair[1]) {
         None => Ok(()),
         Some(pair) => {
-            let message = format!("TCP port {} would be used for HTTP and RESP", pair[0]);
-            Err(Failure::new(Code::Configuration, message).hint("move --http-port and --resp-port apart"))
+            let message = format!("TCP port {} would be used for both HTTP and RESP", pair[0]);
+            Err(Failure::new(Code::Configuration, message)
+                .hint("choose --http-port and --resp-port further apart"))
         }
     }
 }
 
-/// What cannot be read must not count as not set: it may be a password.
+/// Returns an error if the value of a `FLOTILLA_` variable is not valid UTF-8. Such a variable must not be
+/// treated as unset, because it may be a password.
 fn check_environment(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<(), Failure> {
     let is_ours = |name: &OsString| name.to_str().is_some_and(|name| name.starts_with("FLOTILLA_"));
     let mut unreadable = variables.filter(|(name, value)| is_ours(name) && value.to_str().is_none());
     unreadable.next().map_or(Ok(()), |(name, _)| {
-        let message = format!("the value of {} is not in UTF-8", name.display());
+        let message = format!("the value of {} is not valid UTF-8", name.display());
         Err(Failure::new(Code::Configuration, message))
     })
 }
@@ -199,7 +210,7 @@ fn with_layers<T>(
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).map_err(|error| {
         Failure::new(Code::Configuration, format!("{name}: {error}"))
-            .hint("--config names a TOML file, in UTF-8")
+            .hint("--config must name a readable TOML file in UTF-8")
     })?;
     resolve(Layers {
         file: Some((&name, &text)),
@@ -220,7 +231,7 @@ mod tests {
             let variable = (name.into(), OsString::from_vec(value.to_vec()));
             check_environment(std::iter::once(variable)).map_err(|failure| failure.message)
         };
-        let why = "the value of FLOTILLA_RESP_PASSWORD is not in UTF-8";
+        let why = "the value of FLOTILLA_RESP_PASSWORD is not valid UTF-8";
         assert_eq!(
             check("FLOTILLA_RESP_PASSWORD", b"gr\xfc\xdfe"),
             Err(why.to_owned())
@@ -271,6 +282,6 @@ mod tests {
         assert!(Dev::try_parse_from(["dev", "--nodes", "0"]).is_err());
         assert!(Dev::try_parse_from(["dev", "--quic-port", "65500"]).is_err());
         let met = dev(&["--http-port", "6381"]).expect_err("they meet");
-        assert_eq!(met.message, "TCP port 6381 would be used for HTTP and RESP");
+        assert_eq!(met.message, "TCP port 6381 would be used for both HTTP and RESP");
     }
 }

@@ -1,4 +1,5 @@
-//! `flotilla node stats`, `node options` and `node log-level`: what every node says of itself, side by side.
+//! `flotilla node stats`, `node options` and `node log-level`: query every node and show the responses side
+//! by side.
 
 use super::connect::{ConnectArguments, with_client};
 use super::meta::{age, now};
@@ -17,27 +18,31 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StatsCommand {
-    /// Show how each node did over the last minute: speed, disk, memory, refusals, certificate, clock.
+    /// Show each node's statistics for the last minute.
+    ///
+    /// They include the request rate, latency, disk and memory use, rejected requests, certificate expiry and
+    /// clock offset.
     Stats {
         #[command(flatten)]
         watch: WatchArguments,
         #[command(flatten)]
         connection: ConnectArguments,
     },
-    /// Show the options that the nodes run with, and where they were set.
+    /// Show the options that the nodes run with, and where each was set.
     Options {
-        /// Also those that are at their defaults.
+        /// Include the options that have their default value.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         connection: ConnectArguments,
     },
-    /// Show the level of the nodes' logs, or change it until they stop.
+    /// Show the log level of the nodes, or change it until they restart.
     LogLevel {
-        /// error, warn, info, debug, trace, or per module: info,transport_quic=debug.
+        /// The new level: error, warn, info, debug or trace, or levels per module, such as
+        /// `info,transport_quic=debug`.
         #[arg(value_parser = crate::telemetry::log::checked_level)]
         filter: Option<String>,
-        /// Change it on this node alone.
+        /// Change the level only on this node.
         #[arg(long, value_name = "ID", requires = "filter")]
         node: Option<u64>,
         #[command(flatten)]
@@ -68,7 +73,8 @@ pub(super) fn run(command: &StatsCommand, output: Format) -> Result<(), Failure>
     }
 }
 
-/// Returns the figures of all nodes, with one verdict for all of them in place of each node's own latest one.
+/// Returns the statistics of all nodes. Each node's own latest health verdict is replaced with a single fresh
+/// verdict, so that the rows are consistent.
 async fn judged_stats(client: &Client) -> Result<Responses<Stats>, Failure> {
     let (told, verdict) = tokio::join!(
         inquire::through::<Stats>(client, &Question::Stats),
@@ -94,7 +100,7 @@ fn log_level(
     told.retain(|id, _| node.is_none_or(|node| node == *id));
     if let (Some(node), true) = (node, told.is_empty()) {
         return Err(Failure::new(Code::NotFound, format!("there is no node {node}"))
-            .hint("`flotilla node ls` lists them"));
+            .hint("run `flotilla node ls` to list the nodes"));
     }
     let levels = told
         .iter()
@@ -200,7 +206,8 @@ fn room(bytes: u64) -> String {
     }
 }
 
-/// Nodes that agree on an option share a row, so that those that do not stand out.
+/// Renders the output of `node options`. Nodes that agree on an option share a row, so that differences stand
+/// out.
 fn render_options(told: &Responses<Vec<Setting>>, output: Format) -> String {
     let mut nodes: BTreeMap<&Setting, Vec<u64>> = BTreeMap::new();
     for (node, settings) in told {

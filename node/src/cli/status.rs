@@ -1,4 +1,4 @@
-//! `flotilla status`: the verdict on the cluster's health, with warnings and a few figures.
+//! `flotilla status`: shows whether the cluster is healthy, with its problems, warnings and main figures.
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Format, json_list};
@@ -11,6 +11,7 @@ use crate::admin::warnings::warnings;
 use crate::exit::{Code, Failure};
 use crate::placement::health::Verdict;
 use crate::placement::redundancy::outlook;
+use crate::placement::words::counted;
 use clap::Args;
 use flotilla_client::{Client, ClockRow, ClockVerdict, Status};
 use serde_json::json;
@@ -27,9 +28,9 @@ pub(super) struct StatusArguments {
 struct ClusterStatus {
     verdict: Verdict,
     warnings: Vec<String>,
-    /// When the missing replicas will be back, if the meta group can tell.
+    /// An estimate of when the missing replicas will be restored, if the meta group can provide one.
     outlook: Option<String>,
-    /// The figures of the node that was asked.
+    /// The status of the connected node.
     asked: Status,
     clocks: Vec<ClockRow>,
 }
@@ -55,7 +56,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     let asked = client.status().await.map_err(failure)?;
     let verdict = verdict?;
     Ok(ClusterStatus {
-        // A node of an older version has neither of these.
+        // Default to empty lists, because an older node reports neither statistics nor clocks.
         warnings: warnings(&stats.unwrap_or_default(), meta::now()),
         clocks: clocks.unwrap_or_default(),
         outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state.ok()?, &verdict)),
@@ -71,7 +72,7 @@ fn clock_trouble(clocks: &[ClockRow]) -> Option<String> {
     if !unclear.is_empty() {
         let nodes = listed(&unclear);
         return Some(format!(
-            "those of nodes {nodes} differ, and too few are alike to say which ones are right"
+            "the clocks of nodes {nodes} differ, and too few agree to determine which are right"
         ));
     }
     let wrong = of(ClockVerdict::Wrong).map(|clock| {
@@ -121,6 +122,7 @@ fn render(status: &ClusterStatus, output: Format) -> String {
         .first()
         .map_or("healthy".to_owned(), |why| format!("NOT HEALTHY: {why}"));
     let outlook = status.outlook.as_ref().map(|outlook| format!("; {outlook}"));
+    let have = if led == 1 { "has" } else { "have" };
     let mut lines = Vec::new();
     lines.extend(
         verdict
@@ -138,7 +140,7 @@ fn render(status: &ClusterStatus, output: Format) -> String {
         format!("cluster   {}", asked.cluster_id),
         format!("health    {health}"),
         format!("nodes     {live} of {nodes} live"),
-        format!("ranges    {led} of {} have a leader", ranges.total),
+        format!("ranges    {led} of {} {have} a leader", ranges.total),
         format!(
             "replicas  {}{}",
             verdict.replicas_text(),
@@ -148,8 +150,11 @@ fn render(status: &ClusterStatus, output: Format) -> String {
     lines.extend(verdict.zones_text().map(|zones| format!("zones     {zones}")));
     lines.extend(verdict.notes.iter().map(|note| format!("note      {note}")));
     lines.push(format!(
-        "asked     node {} (version {}, up {} s, leads {} ranges)",
-        asked.node, asked.version, asked.uptime_seconds, asked.leads
+        "asked     node {} (version {}, up {} s, leads {})",
+        asked.node,
+        asked.version,
+        asked.uptime_seconds,
+        counted(asked.leads as usize, "range")
     ));
     lines.extend(clock_trouble(&status.clocks).map(|trouble| format!("clocks    WRONG: {trouble}")));
     lines.join("\n")

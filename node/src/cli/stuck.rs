@@ -7,7 +7,7 @@ use flotilla_client::Client;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The time that a removed replica may take to end before it is reported.
+/// The time that a node may take to delete a removed replica before `range check` reports it.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -16,12 +16,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct StuckReplicas {
     /// For each frozen range, the report of the replica with the newest generation and the longest freeze.
     pub(super) frozen: BTreeMap<u64, FrozenRange>,
-    /// The node and the range of each removed replica.
+    /// The node ID and range ID of each replica that was removed from its range but still exists.
     pub(super) removed: BTreeSet<(u64, u64)>,
 }
 
 impl StuckReplicas {
-    /// Asks all nodes once. Nodes that do not answer, or that run an older version, contribute nothing.
+    /// Queries all nodes once. Nodes that do not respond, or that run an older version, are skipped.
     pub(super) async fn ask(client: &Client) -> StuckReplicas {
         let answers = inquire::through::<Stuck>(client, &Question::Stuck).await;
         let mut all = StuckReplicas::default();
@@ -31,8 +31,8 @@ impl StuckReplicas {
         all
     }
 
-    /// Asks all nodes, and keeps only the removed replicas that do not end within a few seconds. Every move and every
-    /// merge leaves such replicas for a moment.
+    /// Queries all nodes, and keeps only the removed replicas that still exist after `REMOVAL_TIMEOUT`. Every
+    /// move and merge leaves such replicas behind for a moment.
     pub(super) async fn ask_lasting(client: &Client) -> StuckReplicas {
         let mut stuck = StuckReplicas::ask(client).await;
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
@@ -55,7 +55,8 @@ impl StuckReplicas {
         }
     }
 
-    /// Returns the freeze of `range`, unless it was reported by a replica that is behind `generation`.
+    /// Returns the freeze of `range`, unless the replica that reported it has a generation older than
+    /// `generation`.
     pub(super) fn freeze_of(&self, range: u64, generation: u64) -> Option<FrozenRange> {
         let frozen = self.frozen.get(&range).copied();
         frozen.filter(|frozen| frozen.generation >= generation)

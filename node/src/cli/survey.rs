@@ -1,5 +1,7 @@
-//! Gets the verdict on the cluster's health for the command line. The connected node surveys the others. If it is too old for that, the facts
-//! are put together here from the questions that it does answer.
+//! Fetches the cluster state and the health verdict for the command line.
+//!
+//! The connected node normally surveys the other nodes and returns the facts. If its version is too old for
+//! that, this module assembles the facts from the queries that the node does support.
 
 use super::connect::failure;
 use super::inquire::understood;
@@ -17,15 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which `node ls` waits for an older node's meta group.
+/// The timeout for the query to the meta group that `node ls` needs if it is connected to an older node.
 const META_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Surveys the cluster now, and judges it.
+/// Runs a fresh survey of the cluster, and returns the health verdict.
 pub(super) async fn verdict(client: &Client) -> Result<Verdict, Failure> {
     facts(client).await.map(judge)
 }
 
-/// Returns the picture together with a survey, so that orders and explanations see lag and cut links.
+/// Returns the cluster state together with a fresh survey, so that admin requests and explanations take lag
+/// and broken links into account.
 pub(super) async fn surveyed_state(client: &Client) -> Result<ClusterState, Failure> {
     let (cluster_state, facts) = tokio::join!(cluster_state(client), facts(client));
     let mut cluster_state = cluster_state?;
@@ -64,7 +67,8 @@ async fn facts(client: &Client) -> Result<Facts, Failure> {
     }
 }
 
-/// Returns `None` if the connected node does not know the question.
+/// Requests the health facts from the connected node, from a new survey if `fresh` is set. Returns `None` if
+/// the node does not support the query.
 async fn ask(client: &Client, fresh: bool) -> Result<Option<Facts>, Failure> {
     let question =
         serde_json::to_vec(&Question::Health { fresh }).expect("plain data always has a JSON form");
@@ -91,7 +95,7 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     );
     let observer = status.map_err(failure)?.node;
     let (nodes, ranges) = (nodes.map_err(failure)?, ranges.map_err(failure)?);
-    // A version without a picture has no drains or rules that could be missed.
+    // A version that has no cluster state also has no drains or placement rules, so nothing can be missed.
     let is_confirmed = !matches!(cluster_state, Some(Err(_)));
     let cluster_state = cluster_state.and_then(Result::ok).unwrap_or_default();
     let facts = assemble(
@@ -108,7 +112,8 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     })
 }
 
-/// Builds facts from the answers of an older node. `picture`, `told` and `loads` are empty if it did not provide them.
+/// Builds the health facts from the responses of an older node. `cluster_state`, `told` and `loads` are empty
+/// if the node did not provide them.
 fn assemble(
     nodes: &[NodeRow],
     rows: &[RangeRow],
@@ -127,7 +132,8 @@ fn assemble(
         .filter(|it| it.live && !is_silent(it.id))
         .map(|it| it.id)
         .collect();
-    // An older node does not list its links. One that counts more short ranges than another one misses some node, or sees it lag.
+    // An older node does not report its links. If it counts more under-replicated ranges than another node
+    // does, it either cannot reach some node or sees that node lag.
     let least_short = stats
         .values()
         .map(|stats| stats.ranges.short)
@@ -183,7 +189,8 @@ fn assemble(
     }
 }
 
-/// Returns the ranges of the node's list, and the meta group. The list has the newer leaders, and the picture knows the learners.
+/// Returns the ranges in `rows` and the meta group. It combines both sources because `rows` has the more
+/// recent leaders, while the cluster state has the learners.
 fn legacy_ranges(rows: &[RangeRow], cluster_state: &ClusterState) -> BTreeMap<u64, Range> {
     let ranges = rows.iter().map(|row| {
         let known = cluster_state.ranges.get(&row.id).cloned().unwrap_or_default();
@@ -206,33 +213,34 @@ fn legacy_ranges(rows: &[RangeRow], cluster_state: &ClusterState) -> BTreeMap<u6
         .collect()
 }
 
-/// How long commands that show more than the picture wait for it.
+/// The timeout for requests that a command can do without, such as the cluster state in `status`.
 pub(super) const GLANCE: Duration = Duration::from_secs(2);
 
-/// What the connected node knows of nodes and ranges.
+/// Returns the connected node's view of the cluster's nodes and ranges.
 pub(super) async fn cluster_state(client: &Client) -> Result<ClusterState, Failure> {
     let cluster_state = client.picture().await.map_err(|error| match error {
         error if error.is_unsupported() => Failure::new(
             Code::Failed,
-            "the node that answers has an older version, which moves nothing",
+            "the connected node runs an older version that cannot move replicas",
         )
         .hint("upgrade all nodes first"),
         Error::BadRequest(why) => {
-            Failure::new(Code::NotHealthy, why).hint("`flotilla status` shows what is missing")
+            Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see what is wrong")
         }
         error => failure(error),
     })?;
     ClusterState::decode(&cluster_state).ok_or_else(not_understood)
 }
 
-/// The picture for commands that show it beside other things: a sentence if there is none. None: an older node has no picture.
+/// Fetches the cluster state with a short timeout, for commands that can do without it. Returns `None` if the
+/// node's version does not provide it in a readable form, and an error message if it is unavailable.
 pub(super) async fn glance(client: &Client) -> Option<Result<ClusterState, String>> {
     match tokio::time::timeout(GLANCE, client.picture()).await {
         Ok(Err(error)) if error.is_unsupported() => None,
         Ok(Ok(cluster_state)) => ClusterState::decode(&cluster_state).map(Ok),
         Ok(Err(Error::BadRequest(why))) => Some(Err(why)),
         Ok(Err(error)) => Some(Err(error.to_string())),
-        Err(_) => Some(Err("the meta group does not answer".to_owned())),
+        Err(_) => Some(Err("the meta group does not respond".to_owned())),
     }
 }
 

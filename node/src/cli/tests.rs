@@ -1,9 +1,10 @@
-//! The command line as a whole: what parses, what does not, and the golden files of all renderings.
+//! Tests which command lines parse and how usage errors are reported. Also provides the golden-file helper
+//! for the tests of all commands.
 
 use super::*;
 use clap::CommandFactory;
 
-/// Compares with node/golden/`name`; `UPDATE_GOLDENFILES=1` rewrites it.
+/// Asserts that `text` equals the file `name` in node/golden. `UPDATE_GOLDENFILES=1` rewrites the file.
 pub(super) fn golden(name: &str, text: &str) {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("golden")
@@ -47,7 +48,7 @@ fn only_panics_of_redb_are_taken_for_damage() {
     }
 }
 
-/// The variables of commands are those that the warning about others knows.
+/// The warning about unknown environment variables must know exactly the variables that the commands read.
 #[test]
 fn variables_of_commands_are_known() {
     fn of(command: &clap::Command, found: &mut std::collections::BTreeSet<String>) {
@@ -57,7 +58,7 @@ fn variables_of_commands_are_known() {
     }
     let mut found = std::collections::BTreeSet::new();
     of(&Arguments::command(), &mut found);
-    found.remove("FLOTILLA_RESP_PASSWORD"); // an option of nodes, too
+    found.remove("FLOTILLA_RESP_PASSWORD"); // This one is also a node option.
     let known = crate::options::environment::OF_COMMANDS.map(|name| format!("FLOTILLA_{name}"));
     assert_eq!(found.into_iter().collect::<Vec<_>>(), known);
 }
@@ -235,7 +236,7 @@ fn orders_parse_and_halves_of_them_do_not() {
     }
 }
 
-/// Every option of the table shows up in `start --help` with its environment variable.
+/// Every option in the table appears in `start --help`, with its environment variable.
 #[test]
 fn help_is_fed_by_the_table() {
     let mut command = Arguments::command();

@@ -1,4 +1,4 @@
-//! `flotilla top`: the hottest keys, tags and clients, summed over the gateways of all nodes.
+//! `flotilla top`: shows the keys, tags and clients with the most requests, summed over all nodes.
 
 use super::connect::ConnectArguments;
 use super::inquire;
@@ -12,10 +12,10 @@ use serde_json::json;
 
 #[derive(Debug, Args)]
 pub(super) struct TopArguments {
-    /// How many of each to show.
+    /// Show at most this many keys, tags and clients each.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
     limit: u32,
-    /// Show it once, also on a terminal, where it is repeated until Ctrl-C.
+    /// Print the lists once and exit. By default, they refresh on a terminal until Ctrl-C.
     #[arg(long, conflicts_with = "watch")]
     once: bool,
     #[command(flatten)]
@@ -80,7 +80,7 @@ fn render(hottest: &Hottest, output: Format) -> String {
         }
     };
     let all = format!(
-        "{:.0} commands with a key per second, from samples of the last 10 s",
+        "commands with a key: {:.0} per second, sampled over the last 10 s",
         hottest.all
     );
     [all]

@@ -1,4 +1,4 @@
-//! `--watch`: the same command again and again, until it is ended or nobody reads what it prints.
+//! The `--watch` flag, which repeats a command until it is interrupted or its stdout is closed.
 
 use super::output::{self, Format};
 use crate::exit::Failure;
@@ -7,18 +7,18 @@ use clap::Args;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-/// Moves to the corner and empties the screen.
+/// The terminal escape sequence that moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct WatchArguments {
-    /// Repeat every so often, until Ctrl-C [default: 2s].
+    /// Repeat the command at this interval until Ctrl-C. The interval is optional [default: 2s].
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s", value_parser = values::duration)]
     watch: Option<Duration>,
 }
 
 impl WatchArguments {
-    /// The same; on a terminal it repeats though nobody said so.
+    /// Returns a copy that repeats every 2 seconds if stdout is a terminal and `--watch` was not given.
     pub(super) fn on_terminal(&self) -> WatchArguments {
         let usual = io::stdout().is_terminal().then_some(Duration::from_secs(2));
         WatchArguments {
@@ -26,7 +26,8 @@ impl WatchArguments {
         }
     }
 
-    /// Runs `once`: once, or for ever; then a failure is shown, and may pass.
+    /// Calls `once` a single time, or repeatedly if `--watch` was given. While watching, a failure is printed
+    /// and the loop continues, because the failure may be transient.
     pub(super) fn run(&self, output: Format, once: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
         let Some(pause) = self.watch else {
             return once();
@@ -41,7 +42,7 @@ impl WatchArguments {
             if let Some(ended) = output::ended() {
                 return ended;
             }
-            std::thread::sleep(pause); // pace: what the user asked for
+            std::thread::sleep(pause); // pace: the interval of --watch
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How a range and a node look, and which range holds a key.
+//! Tests the output of `range show`, `range locate` and `node show`, and the lookup of a key's range.
 
 use super::*;
 use crate::cli::tests::golden;
